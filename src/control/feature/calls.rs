@@ -2,8 +2,10 @@
 //! timeout; dropping the future or the body cancels a request.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures::TryFutureExt as _;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use serde::Serialize;
@@ -38,6 +40,25 @@ impl Context {
         success(stead_http::answer(&self.api()?, request, Hop::Node).await).await
     }
 
+    /// Sends `request` to a `PUT` route of a node, and decodes the response.
+    pub async fn put_node<T: DeserializeOwned>(
+        &self,
+        node: &Arc<Node>,
+        path: &str,
+        request: &(impl Serialize + Sync),
+    ) -> NodeApiResult<T> {
+        read_json(self.call_node(node, Method::PUT, path, json_body(request)).await?).await
+    }
+
+    /// Decodes the response of a `GET` route of a node.
+    pub async fn get_node<T: DeserializeOwned>(
+        &self,
+        node: &Arc<Node>,
+        path: &str,
+    ) -> NodeApiResult<T> {
+        read_json(self.call_node(node, Method::GET, path, Body::empty()).await?).await
+    }
+
     /// Like [`Self::call_api`], for the API of a node, which may be this agent's.
     pub async fn call_node(
         &self,
@@ -56,6 +77,16 @@ impl Context {
         let sent = others.ask(Destination::Node(Arc::clone(node)), request(method, path, body)?);
         success(sent.await.map_err(|error| unreachable(&error.text))?).await
     }
+}
+
+/// Runs `work`, and fails as unavailable with the text `late` after `timeout`.
+pub fn within<T>(
+    timeout: Duration,
+    late: impl Into<String>,
+    work: impl Future<Output = T>,
+) -> impl Future<Output = NodeApiResult<T>> {
+    let late = fail(ErrorKind::Unavailable, late);
+    tokio::time::timeout(timeout, work).map_err(|_| late)
 }
 
 /// Encodes the body of a request.

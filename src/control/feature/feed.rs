@@ -20,7 +20,7 @@ use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 
-use super::calls::{json_body, read_json};
+use super::calls::{json_body, read_json, within};
 use super::{Context, Store, decode, fail, respond};
 
 /// Maximum time that a query blocks.
@@ -168,8 +168,8 @@ impl Context {
         if self.server.as_ref().is_some_and(|it| it.raft().leadership().borrow().is_leader()) {
             let path = feature_endpoint::route(path, &id);
             let call = self.call_api(Method::PUT, &path, json_body(request));
-            let late = |_| fail(ErrorKind::Unavailable, "the request to the leader timed out");
-            return read_json(tokio::time::timeout(timeout, call).await.map_err(late)??).await;
+            let body = within(timeout, "the request to the leader timed out", call).await??;
+            return read_json(body).await;
         }
         let call = FeatureCall { path: path.to_owned(), body: json!(request) };
         self.call_rpc(feature_endpoint::METHOD, &call, timeout).await

@@ -33,7 +33,7 @@ use stead_http::feature_api::FeatureResponse;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_server::ServerError;
 use stead_sys::clock;
-use stead_sys::error::{self, ErrorKind};
+use stead_sys::error::{self, Error, ErrorKind};
 
 pub use self::caller::{Caller, Grant};
 pub use self::context::{AgentConfig, Context};
@@ -57,6 +57,17 @@ pub fn fail(kind: ErrorKind, text: impl Into<String>) -> NodeApiError {
     NodeApiError { kind, text: text.into() }
 }
 
+/// Converts an [`Error`] into the error of a response, which has the hint in its text.
+pub trait IntoApi {
+    fn into_api(self) -> NodeApiError;
+}
+
+impl IntoApi for Error {
+    fn into_api(self) -> NodeApiError {
+        fail(self.kind, self.to_string())
+    }
+}
+
 /// Encodes a JSON response.
 pub fn respond(value: &impl Serialize) -> NodeApiResult<FeatureResponse> {
     let value = serde_json::to_value(value);
@@ -69,8 +80,7 @@ pub fn respond(value: &impl Serialize) -> NodeApiResult<FeatureResponse> {
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> NodeApiResult<T> {
     serde_json::from_slice(body).map_err(|error| {
         let (line, column) = (error.line(), error.column());
-        let text = format!("invalid request body at line {line}, column {column}");
-        NodeApiError { kind: ErrorKind::Invalid, text }
+        fail(ErrorKind::Invalid, format!("invalid request body at line {line}, column {column}"))
     })
 }
 
@@ -81,7 +91,7 @@ pub fn decode_or_default<T: DeserializeOwned + Default>(body: &[u8]) -> NodeApiR
 
 /// Converts an error of the server for a response.
 pub fn api_error(error: &ServerError) -> NodeApiError {
-    NodeApiError { kind: error.kind(), text: error::chain(error) }
+    error.clone().into()
 }
 
 /// Returns the time in Unix seconds.

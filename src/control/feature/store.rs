@@ -15,7 +15,7 @@ use stead_state::watch::WatchGuard;
 use stead_state::{State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
-use super::{api_error, fail};
+use super::fail;
 
 /// The only item of each variable of a [`Store`].
 const ITEM: &str = "json";
@@ -91,7 +91,7 @@ pub struct Store(pub Server);
 impl Store {
     /// Fails unless every server implements `gate`.
     pub fn require(&self, gate: Gate) -> NodeApiResult<()> {
-        self.0.require(gate).map_err(|it| api_error(&it))
+        Ok(self.0.require(gate)?)
     }
 
     /// Returns whether a variable exists, without decrypting it.
@@ -101,29 +101,29 @@ impl Store {
 
     /// Returns the value at `path`.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> NodeApiResult<Option<T>> {
-        let found = self.variables().select(&self.0.state(), path, |other| other == path);
-        found.map_err(|it| api_error(&it))?.get(path).map(|items| decode(path, items)).transpose()
+        let found = self.variables().select(&self.0.state(), path, |other| other == path)?;
+        found.get(path).map(|items| decode(path, items)).transpose()
     }
 
     /// Returns the values whose path starts with `prefix`, by path.
     pub fn list<T: DeserializeOwned>(&self, prefix: &str) -> NodeApiResult<BTreeMap<String, T>> {
-        let found = self.variables().list(prefix).map_err(|it| api_error(&it))?.into_iter();
+        let found = self.variables().list(prefix)?.into_iter();
         found.map(|(path, items)| decode(&path, &items).map(|value| (path, value))).collect()
     }
 
     /// Writes a value, whose JSON may have 64 KiB.
     pub async fn put(&self, path: &str, value: &(impl Serialize + Sync)) -> NodeApiResult<()> {
-        self.variables().put(path, encode(path, value)?).await.map_err(|it| api_error(&it))
+        Ok(self.variables().put(path, encode(path, value)?).await?)
     }
 
     /// Like [`Self::put`], but leaves an existing value unchanged. Read the path to learn the result.
     pub async fn create(&self, path: &str, value: &(impl Serialize + Sync)) -> NodeApiResult<()> {
-        self.variables().create(path, encode(path, value)?).await.map_err(|it| api_error(&it))
+        Ok(self.variables().create(path, encode(path, value)?).await?)
     }
 
     /// Deletes a value. Succeeds if it does not exist.
     pub async fn delete(&self, path: &str) -> NodeApiResult<()> {
-        self.variables().delete(path).await.map_err(|it| api_error(&it))
+        Ok(self.variables().delete(path).await?)
     }
 
     /// Returns a guard that reports changes of any variable. Create it before reading.

@@ -2,6 +2,8 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use stead_sys::error::split_hint;
+
 use std::collections::BTreeSet;
 
 use crate::catalog::Catalog;
@@ -111,7 +113,7 @@ pub fn older_notice(
     failed: Option<&Item>,
 ) -> String {
     let explain = |item: &Item| {
-        let cause = item.reason.split("; hint: ").next().unwrap_or_default();
+        let (cause, _) = split_hint(&item.reason);
         let sizes = good_copy(used, item, newest).filter(|_| item.is_suspect());
         let sizes =
             sizes.map(|old| format!(" (it has {}, and the older copy {})", size(item), size(old)));

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
 use stead_sys::error::ErrorKind;
+use stead_sys::node_api_error::NodeApiError;
 use stead_sys::text::escape_controls;
 
 use crate::target::{self, TargetError};
@@ -108,6 +109,14 @@ impl From<TargetError> for EngineError {
             target::Failure::Other => Failure::Other,
         };
         Self { hint: error.hint, ..Self::new(failure, error.message) }
+    }
+}
+
+impl From<EngineError> for NodeApiError {
+    fn from(error: EngineError) -> Self {
+        // Not through `Error`, whose hint would replace one that the message quotes.
+        let hint = error.hint.as_ref().map(|hint| format!("; hint: {hint}")).unwrap_or_default();
+        Self { kind: error.kind(), text: error.message + &hint }
     }
 }
 

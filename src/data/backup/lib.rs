@@ -30,6 +30,8 @@ pub mod trashed;
 mod verdict;
 pub mod worker;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 pub use error::{EngineError, Failure};
 pub use excludes::Excludes;
 pub use key::RecoveryKey;
@@ -37,3 +39,8 @@ pub use worker::{
     Checked, FileEntry, Label, Listing, Options, Origin, Progress, Prune, Pruned, Repaired,
     Restored, Salvaged, Saved, Session, Snapshot, Source,
 };
+
+/// Locks a mutex, even if a panic has poisoned it.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http::Method;
-use stead_feature::calls::{json_body, read_json};
+use stead_feature::calls::{json_body, read_json, within};
 use stead_feature::{Caller, Context, Feature, Route, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::clock;
@@ -105,8 +105,7 @@ impl Accounts {
             let (root, path) = (Caller::root(), "node-call/account/session");
             read_json(self.cx.call_api_as(&root, Method::PUT, path, json_body(call)).await?).await
         };
-        let late = |_| fail(ErrorKind::Unavailable, "the request to the leader timed out");
-        match tokio::time::timeout(timeout, sent).await.map_err(late)? {
+        match within(timeout, "the request to the leader timed out", sent).await? {
             Ok(reply) => reply.map_err(|refusal| fail(ErrorKind::Invalid, refusal)),
             Err(error) if error.kind == ErrorKind::NotFound => {
                 Err(fail(error.kind, "the leader runs an earlier release, which has no users"))

@@ -14,7 +14,7 @@ use stead_model::evaluation::{EvalStatus, SET_ASIDE_PREFIX};
 use stead_model::fault::{self, CRASH_WINDOW_SECS as WINDOW};
 use stead_model::job::JobStatus;
 use stead_model::reason::DeploymentCause;
-use stead_model::{Allocation, CheckStatus, Deployment, Evaluation, Job, JobType};
+use stead_model::{Allocation, CheckStatus, Deployment, Job, JobType};
 use stead_state::State;
 
 use super::incidents::{incidents, is_oom_kill};
@@ -299,33 +299,23 @@ impl<'a> Scan<'a, '_> {
     }
 
     fn placement(&self) -> Option<Finding> {
-        let key = self.job.key();
-        let evals = || {
-            let all = self.state.evals_by_job(&key).map(Arc::as_ref);
-            all.filter(|eval| eval.modify_index >= self.job.create_index)
-        };
-        let is_processed =
-            |eval: &&Evaluation| matches!(eval.status, EvalStatus::Complete | EvalStatus::Failed);
-        let latest = evals().filter(is_processed).max_by_key(|eval| eval.modify_index);
+        let (latest, failure) = self.state.scheduling_evals(self.job);
         let is_set_aside = latest.is_some_and(|eval| {
             eval.job_modify_index == self.job.job_modify_index
                 && eval.status_description.starts_with(SET_ASIDE_PREFIX)
         });
         let is_system = matches!(self.job.kind, JobType::System | JobType::Sysbatch);
-        let failure = if evals().any(|eval| eval.status == EvalStatus::Blocked) {
-            evals().filter(|it| !it.failed_tg_allocs.is_empty()).max_by_key(|it| it.modify_index)
-        } else {
-            latest.filter(|_| is_system)
-        };
         // A system job is meant to skip the nodes that its constraints exclude.
         let mut groups = failure.into_iter().flat_map(|eval| &eval.failed_tg_allocs);
+        let evals = self.state.evals_by_job(&self.job.key());
+        let mut evals = evals.filter(|eval| eval.modify_index >= self.job.create_index);
         let detail = match groups.find(|(_, metric)| !is_system || metric.nodes_exhausted > 0) {
             _ if is_set_aside => "The scheduler has set the job aside.".to_owned(),
             Some((group, metric)) => match metric.dimension_exhausted.keys().next() {
                 Some(resource) => format!("No node has capacity for group {group}: {resource}."),
                 None => format!("No available node meets the requirements of group {group}."),
             },
-            None if evals().any(|eval| eval.status == EvalStatus::Pending) => {
+            None if evals.any(|eval| eval.status == EvalStatus::Pending) => {
                 return self.ongoing(Event::PlacementFailed);
             }
             None => return None,

@@ -3,11 +3,11 @@
 use std::sync::PoisonError;
 
 use futures::future::join_all;
-use stead_feature::{Route, Store, decode, fail, now, respond, routes};
+use stead_feature::{IntoApi as _, Route, Store, decode, fail, now, respond, routes};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::acl::Level::{Read, Write};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_view::{AlertHeartbeat, AlertReport, AlertStatus, AlertTestResult};
 
 use super::leader::clocks;
@@ -81,10 +81,10 @@ async fn add(cx: &Alerts, store: &Store, request: &FeatureRequest<'_>) -> NodeAp
     channel.validate().map_err(|error| invalid(&error))?;
     let (name, replaces) = (channel.name.clone(), request.param("replace") == "true");
     let check = |config: &Config| match config.channels.contains_key(&name) {
-        true if !replaces => Err(fail(
-            ErrorKind::Conflict,
-            format!("channel `{name}` exists; hint: choose another -name, or pass -replace"),
-        )),
+        true if !replaces => {
+            let text = format!("channel `{name}` exists");
+            Err(Error::conflict(text).hint("choose another -name, or pass -replace").into_api())
+        }
         false if config.channels.len() >= MAX_CHANNELS => {
             Err(fail(ErrorKind::Invalid, format!("at most {MAX_CHANNELS} channels can be added")))
         }
@@ -182,7 +182,7 @@ async fn test(cx: &Alerts, store: &Store, name: &str) -> NodeApiResult<Vec<Alert
     results.extend(heartbeat);
     match name {
         _ if !results.is_empty() => Ok(results),
-        "" => Err(fail(ErrorKind::Invalid, "no channel exists; hint: run `stead alert add`")),
+        "" => Err(Error::invalid("no channel exists").hint("run `stead alert add`").into_api()),
         _ => Err(not_found(name)),
     }
 }
@@ -203,5 +203,6 @@ fn test_failed(error: &str) -> NodeApiError {
 }
 
 fn not_found(name: &str) -> NodeApiError {
-    fail(ErrorKind::NotFound, format!("channel {name:?} not found; hint: run `stead alert list`"))
+    let text = format!("channel {name:?} not found");
+    Error::not_found(text).hint("run `stead alert list`").into_api()
 }

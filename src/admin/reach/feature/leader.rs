@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use http::Method;
-use stead_feature::calls::{json_body, read_json};
 use stead_feature::{Context, fail};
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
@@ -65,12 +63,9 @@ fn scope(subjects: &[Subject], request: &FeatureRequest<'_>, has_acls: bool) -> 
 /// Replaces the facts of one node's tasks with the node's.
 async fn query(cx: &Context, subjects: Vec<&mut Subject>) {
     let Some(node) = subjects.first().and_then(|it| it.node.clone()) else { return };
-    let body = json_body(&subjects.iter().map(|it| &it.facts).collect::<Vec<_>>());
-    let call = async {
-        let response = cx.call_node(&node, Method::PUT, "client/reach", body).await.ok()?;
-        read_json::<Vec<Facts>>(response).await.ok()
-    };
-    let all = tokio::time::timeout(NODE_TIMEOUT, call).await.ok().flatten();
+    let facts: Vec<_> = subjects.iter().map(|it| &it.facts).collect();
+    let call = cx.put_node::<Vec<Facts>>(&node, "client/reach", &facts);
+    let all = tokio::time::timeout(NODE_TIMEOUT, call).await.ok().and_then(Result::ok);
     let mut all = all.unwrap_or_default().into_iter();
     for subject in subjects {
         match all.next() {

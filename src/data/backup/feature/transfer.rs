@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use stead_feature::fail;
+use stead_feature::{IntoApi as _, fail};
 use stead_http::feature_api::FeatureResponse;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use tokio::io::AsyncRead;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::io::ReaderStream;
@@ -35,10 +35,8 @@ impl<const N: usize> Slots<N> {
     pub(super) async fn take(&self) -> NodeApiResult<OwnedSemaphorePermit> {
         let taken = tokio::time::timeout(SLOT_TIMEOUT, Arc::clone(&self.0).acquire_owned()).await;
         taken.ok().and_then(Result::ok).ok_or_else(|| {
-            fail(
-                ErrorKind::Busy,
-                format!("{N} downloads are running; hint: wait for one to finish"),
-            )
+            let text = format!("{N} downloads are running");
+            Error::new(ErrorKind::Busy, text).hint("wait for one to finish").into_api()
         })
     }
 }

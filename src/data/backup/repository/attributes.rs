@@ -3,9 +3,8 @@
 use std::ffi::OsStr;
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd as _};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, fchown};
-use std::path::PathBuf;
 
 use data_encoding::BASE64;
 use nix::errno::Errno;
@@ -14,16 +13,12 @@ use nix::sys::stat::{UtimensatFlags, futimens, utimensat};
 use nix::sys::time::TimeSpec;
 use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{Metadata, Node, NodeType};
+use stead_sys::mount_table::fd_path;
 
 /// Bits of Go's `FileMode` for set-user-ID, set-group-ID and sticky, with those of Linux.
 const SPECIAL_BITS: [(u32, u32); 3] = [(1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000)];
 /// The years 1 to 9998, within which restic can parse a time.
 const SECONDS: (i64, i64) = (-62_135_596_800, 253_370_764_799);
-
-/// Returns a path that leads to the open file itself, even if that is a symlink.
-pub(super) fn fd_path(fd: &impl AsFd) -> PathBuf {
-    format!("/proc/self/fd/{}", fd.as_fd().as_raw_fd()).into()
-}
 
 pub(super) fn timestamp(seconds: i64, nanos: i64) -> Timestamp {
     let nanos = i32::try_from(nanos).unwrap_or_default();

@@ -7,12 +7,13 @@ use std::collections::HashSet;
 use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use rustic_core::Id;
 
 use super::cipher::sha256;
+use crate::lock;
 
 const MAX_BYTES: u64 = 256 << 20;
 /// Size to which the cache is trimmed when a session starts.
@@ -39,12 +40,12 @@ impl Cache {
             let now = nix::sys::time::TimeSpec::UTIME_NOW;
             nix::sys::stat::futimens(file, &now, &now)
         }));
-        self.verified.lock().unwrap_or_else(PoisonError::into_inner).insert(*id);
+        lock(&self.verified).insert(*id);
         Some(content)
     }
 
     pub(super) fn get_range(&self, id: &Id, offset: u32, length: u32) -> Option<Vec<u8>> {
-        let is_verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner).contains(id);
+        let is_verified = lock(&self.verified).contains(id);
         if !is_verified {
             self.get(id)?;
         }

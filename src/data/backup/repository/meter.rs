@@ -1,12 +1,12 @@
 //! Progress of the current request, reported a few times per second.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rustic_core::{ProgressBars, ProgressType, RusticProgress};
 use stead_sys::clock;
 
-use crate::Progress;
+use crate::{Progress, lock};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -23,13 +23,12 @@ impl Meter {
     }
 
     pub(super) fn start(&self, total: u64) {
-        *self.state.lock().unwrap_or_else(PoisonError::into_inner) =
-            (Progress { done: 0, total }, None);
+        *lock(&self.state) = (Progress { done: 0, total }, None);
     }
 
     pub(super) fn add(&self, bytes: u64) {
         let now = clock::monotonic();
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         let (progress, reported) = &mut *state;
         progress.done += bytes;
         progress.total = progress.total.max(progress.done);
@@ -40,7 +39,7 @@ impl Meter {
     }
 
     pub(super) fn done(&self) -> u64 {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).0.done
+        lock(&self.state).0.done
     }
 }
 
@@ -63,7 +62,7 @@ impl RusticProgress for Bars {
     }
 
     fn set_length(&self, total: u64) {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner).0.total = total;
+        lock(&self.0.state).0.total = total;
     }
 
     fn set_title(&self, _title: &str) {}

@@ -21,8 +21,9 @@ use nix::sys::stat::{Mode, SFlag, mkdirat, mknodat};
 use nix::unistd::{UnlinkatFlags, linkat, symlinkat, syncfs, unlinkat};
 use rustic_core::repofile::{Node, NodeType};
 use serde::{Deserialize, Serialize};
+use stead_sys::mount_table::fd_path;
 
-use super::attributes::{self, fd_path};
+use super::attributes;
 use super::content::{self, Fetcher, ranges};
 use super::index::{Blob, Index};
 use super::lookup::Found;

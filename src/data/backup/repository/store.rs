@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use rustic_core::repofile::BlobType;
@@ -17,6 +17,7 @@ use rustic_core::{
 use super::cache::Cache;
 use super::cipher::sha256;
 use crate::error::{EngineError, Failure, Result, one_line, unless_lost};
+use crate::lock;
 use crate::target::{self, Backend, TargetError};
 
 const MAX_WARNINGS: usize = 20;
@@ -48,7 +49,7 @@ impl Store {
     }
 
     fn failure(&self) -> MutexGuard<'_, Option<EngineError>> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.failure)
     }
 
     /// Records a failure, unless there is an earlier one.
@@ -82,7 +83,7 @@ impl Store {
     }
 
     pub(super) fn warn(&self, text: &str) {
-        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warnings = lock(&self.warnings);
         match warnings.len() {
             ..MAX_WARNINGS => warnings.push(one_line(text)),
             MAX_WARNINGS => warnings.push("further warnings are omitted".to_owned()),
@@ -91,7 +92,7 @@ impl Store {
     }
 
     pub(super) fn take_warnings(&self) -> Vec<String> {
-        std::mem::take(&mut self.warnings.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut lock(&self.warnings))
     }
 
     /// Returns the recorded failure, or else `error`.

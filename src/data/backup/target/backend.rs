@@ -3,8 +3,8 @@
 
 use std::fmt;
 use std::ops::Range;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use stead_sys::{clock, ids};
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::{Failure, TargetError};
+use crate::lock;
 
 /// Maximum size of a file that is read into memory.
 pub(super) const MAX_FILE_BYTES: u64 = 1 << 30;
@@ -321,10 +322,6 @@ pub(super) fn check_count(count: usize) -> StoreResult<()> {
         return Err(TargetError::new(Failure::Other, "there are more than 2,000,000 files"));
     }
     Ok(())
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runtime with one thread that drives the connections of a store.

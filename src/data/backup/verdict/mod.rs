@@ -10,6 +10,7 @@ pub(crate) mod dumps;
 pub(crate) mod losses;
 pub(crate) mod retired;
 
+use stead_sys::error::split_hint;
 use stead_sys::escape::ShellWord;
 
 use crate::details::{Details, Document, Place};
@@ -232,8 +233,8 @@ fn accept_command(Item { name, .. }: &Item) -> String {
 }
 
 fn uncovered(item: &Item) -> Item {
-    let advice =
-        if item.reason.contains("; hint: ") { ", or" } else { "; hint: save it otherwise, and" };
+    let has_hint = split_hint(&item.reason).1.is_some();
+    let advice = if has_hint { ", or" } else { "; hint: save it otherwise, and" };
     let reason = format!(
         "{NOT_COVERED}: {}{advice} add its name or its path in the task to the job's meta \
          `{EXCLUDE_META}` (`x-stead-backup-exclude` in Compose)",

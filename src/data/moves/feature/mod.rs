@@ -26,12 +26,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt as _;
 use stead_backup::feature::Backups;
-use stead_feature::{Context, Feature, Route, Store};
+use stead_feature::{Context, Feature, Route, Store, fail};
 use stead_http::feature_api::JobOrigin;
-use stead_http::node_api::NodeApiResult;
+use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::{Job, NodeId};
 use stead_operation::phases::Phase as _;
 use stead_state::State;
+use stead_sys::error::ErrorKind;
 use stead_sys::tasks::CancellationToken;
 use stead_update::feature::Updates;
 
@@ -156,4 +157,8 @@ impl Live {
     fn update<T>(&self, change: impl FnOnce(&mut Progress) -> T) -> T {
         change(&mut self.progress.lock().unwrap_or_else(PoisonError::into_inner))
     }
+}
+
+fn conflict(text: impl Into<String>) -> NodeApiError {
+    fail(ErrorKind::Conflict, text)
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use stead_feature::{Route, Store, decode, fail, respond, routes};
+use stead_feature::{IntoApi as _, Route, Store, decode, respond, routes};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Capability::{PlanJob, SubmitJob};
@@ -10,7 +10,7 @@ use stead_model::acl::Level::Read;
 use stead_operation::Lease;
 use stead_operation::phases::Phase as _;
 use stead_server::gate::Gate;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 use stead_view::{Move, MoveRequest};
 
@@ -18,6 +18,7 @@ use super::failover::routes as failovers;
 use super::journal::{Journal, Step};
 use super::leader::plan;
 use super::{Moves, node};
+use crate::feature::conflict;
 
 /// Maximum number of moves that are running, or whose old copy is kept.
 const MAX_OPEN_MOVES: usize = 64;
@@ -73,7 +74,7 @@ async fn discard(cx: &Moves, store: &Store, http: FeatureRequest<'_>) -> NodeApi
     let _lock = cx.requests.lock().await;
     let mut journal = find(store, id)?;
     if journal.step != Step::Kept {
-        return Err(fail(ErrorKind::Conflict, format!("move {id} keeps no old copy")));
+        return Err(conflict(format!("move {id} keeps no old copy")));
     }
     (journal.step, journal.no_trash) = (Step::Discard, http.param("no_trash") == "true");
     journal.save(store).await?;
@@ -96,16 +97,15 @@ async fn cancel(cx: &Moves, store: &Store, id: &str) -> NodeApiResult<Move> {
         cx.backups.engine.cancel(id).await?;
     } else {
         let text = format!("move {id} has ended, or its data is already on the destination");
-        return Err(fail(ErrorKind::Conflict, text));
+        return Err(conflict(text));
     }
     Ok(view(cx, &journal))
 }
 
 fn find(store: &Store, id: &str) -> NodeApiResult<Journal> {
     Journal::load(store, id)?.ok_or_else(|| {
-        let text =
-            format!("no move has the ID `{}`; hint: see `stead volume moves list`", excerpt(id));
-        fail(ErrorKind::NotFound, text)
+        let text = format!("no move has the ID `{}`", excerpt(id));
+        Error::not_found(text).hint("see `stead volume moves list`").into_api()
     })
 }
 
@@ -136,9 +136,8 @@ async fn start(cx: &Moves, store: &Store, http: FeatureRequest<'_>) -> NodeApiRe
     let (ended, open): (Vec<_>, Vec<_>) =
         Journal::list(store)?.into_iter().partition(|journal| journal.step == Step::Done);
     let busy = |other: &Journal| {
-        let text =
-            format!("move {} has not ended; hint: see `stead volume moves list`", other.view.id);
-        fail(ErrorKind::Conflict, text)
+        let text = format!("move {} has not ended", other.view.id);
+        Error::conflict(text).hint("see `stead volume moves list`").into_api()
     };
     let is_active = |journal: &&Journal| journal.step.is_active() && journal.step != Step::Discard;
     let active: Vec<&Journal> = open.iter().filter(is_active).collect();
@@ -162,10 +161,9 @@ async fn start(cx: &Moves, store: &Store, http: FeatureRequest<'_>) -> NodeApiRe
         return Ok(Some(journal.view));
     }
     if open.len() >= MAX_OPEN_MOVES {
-        let text = format!(
-            "{MAX_OPEN_MOVES} moves are running or keep an old copy; hint: see `stead volume moves list`"
-        );
-        return Err(fail(ErrorKind::Busy, text));
+        let text = format!("{MAX_OPEN_MOVES} moves are running or keep an old copy");
+        let hint = "see `stead volume moves list`";
+        return Err(Error::new(ErrorKind::Busy, text).hint(hint).into_api());
     }
     for old in &ended[..ended.len().saturating_sub(MAX_ENDED_MOVES - 1)] {
         old.delete(store).await?;

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use stead_feature::{Route, Store, fail, respond, routes};
+use stead_feature::calls::within;
+use stead_feature::{IntoApi as _, Route, Store, fail, respond, routes};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Level::Read;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 use stead_view::DataOperation;
 use tokio::sync::oneshot;
@@ -44,11 +45,11 @@ impl Engine {
         let found: Vec<Running> = self.running.borrow().values().filter(matches).cloned().collect();
         let [Running { status, cancel }] = found.as_slice() else {
             let text = format!(
-                "{} running operations have the ID prefix `{}`; hint: see `stead operation list`",
+                "{} running operations have the ID prefix `{}`",
                 found.len(),
                 excerpt(prefix)
             );
-            return Err(fail(ErrorKind::NotFound, text));
+            return Err(Error::not_found(text).hint("see `stead operation list`").into_api());
         };
         let (request, response) = oneshot::channel();
         let cancelled = async {
@@ -56,10 +57,8 @@ impl Engine {
             response.await.ok()
         };
         let DataOperation { id, kind, phase, error, .. } = status;
-        let cancelled = tokio::time::timeout(CANCEL_TIMEOUT, cancelled).await.map_err(|_| {
-            let text = format!("failed to journal the cancellation of {kind} {id:.8} in time");
-            fail(ErrorKind::Unavailable, text)
-        })?;
+        let late = format!("failed to journal the cancellation of {kind} {id:.8} in time");
+        let cancelled = within(CANCEL_TIMEOUT, late, cancelled).await?;
         cancelled.ok_or_else(|| {
             let separator = if error.is_empty() { "" } else { ": " };
             let text = format!("{kind} {id:.8} must first finish {phase}{separator}{error}");

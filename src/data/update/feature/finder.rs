@@ -7,10 +7,10 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use stead_feature::fail;
+use stead_feature::{IntoApi as _, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_image::{Build, Digest, ImageError, Platform, Reference, Request, Store};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 
 use super::node::{Found, Query, Urgency, failed, registry_name};
 use super::tag_lists::TagLists;
@@ -193,11 +193,10 @@ impl Finder<'_> {
                 Some(_) | None => candidates.retain(|other| *other != tag),
             }
         }
-        let text = format!(
-            "the {MAX_CANDIDATES} highest tags are old or have no image for this platform; hint: \
-             set `stead_auto_update` to a range that excludes them"
-        );
-        Err(fail(ErrorKind::Invalid, text))
+        let text =
+            format!("the {MAX_CANDIDATES} highest tags are old or have no image for this platform");
+        let hint = "set `stead_auto_update` to a range that excludes them";
+        Err(Error::invalid(text).hint(hint).into_api())
     }
 
     fn running_id(&self) -> Option<Digest> {

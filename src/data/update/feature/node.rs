@@ -4,11 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Method;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use stead_feature::calls::{json_body, read_json};
+use stead_feature::calls::within;
 use stead_feature::{Context, decode, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_image::{Auth, Digest, ImageError, Name, Progress, Reference, Request, Store};
@@ -138,13 +137,9 @@ async fn call<T: DeserializeOwned>(
     body: &(impl Serialize + Sync),
     timeout: Duration,
 ) -> NodeApiResult<T> {
-    let (path, body) = (format!("client/updates/{action}"), json_body(body));
-    let call = async { read_json(cx.call_node(node, Method::PUT, &path, body).await?).await };
-    tokio::time::timeout(timeout, call).await.unwrap_or_else(|_| {
-        let (name, seconds) = (&node.name, timeout.as_secs());
-        let text = format!("node {name} or its registry did not respond within {seconds} s");
-        Err(fail(ErrorKind::Unavailable, text))
-    })
+    let (name, seconds) = (&node.name, timeout.as_secs());
+    let late = format!("node {name} or its registry did not respond within {seconds} s");
+    within(timeout, late, cx.put_node(node, &format!("client/updates/{action}"), body)).await?
 }
 
 /// Serves [`check`].

@@ -4,11 +4,11 @@ use std::sync::PoisonError;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
-use stead_feature::fail;
+use stead_feature::IntoApi as _;
 use stead_http::node_api::NodeApiResult;
 use stead_image::{Reference, Request};
 use stead_model::AllocId;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::Error;
 
 use super::Updates;
 use super::node::{image_store, registry_name};
@@ -56,8 +56,8 @@ pub async fn stored_image(cx: &Updates, query: ImageQuery) -> NodeApiResult<Stor
     if let Some(alloc) = alloc {
         let source = Box::pin(cx.node()?.image_source(alloc.as_str(), &task));
         let source = tokio::time::timeout(SOURCE_TIMEOUT, source).await.map_err(|_| {
-            let text = format!("task {task} waits for its templates; hint: see `stead job status`");
-            fail(ErrorKind::Unavailable, text)
+            let text = format!("task {task} waits for its templates");
+            Error::unavailable(text).hint("see `stead job status`").into_api()
         })?;
         // The node may have collected the allocation.
         if let Ok((Some(wanted), id)) = source {

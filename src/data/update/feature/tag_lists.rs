@@ -7,11 +7,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use stead_feature::fail;
+use stead_feature::calls::within;
 use stead_http::node_api::NodeApiResult;
 use stead_image::{Auth, Name, Store, TagList};
 use stead_sys::clock;
-use stead_sys::error::ErrorKind;
 
 use super::node::failed;
 use crate::version;
@@ -66,13 +65,11 @@ impl TagLists {
             }
             Ok(listing.list.tags.clone())
         };
-        tokio::time::timeout(timeout, work).await.unwrap_or_else(|_| {
-            let text = format!(
-                "failed to list the tags of `{name}` within {} s; the next check continues the list",
-                timeout.as_secs()
-            );
-            Err(fail(ErrorKind::Unavailable, text))
-        })
+        let late = format!(
+            "failed to list the tags of `{name}` within {} s; the next check continues the list",
+            timeout.as_secs()
+        );
+        within(timeout, late, work).await?
     }
 
     fn slot(&self, name: &Name, auth: &Auth) -> Slot {

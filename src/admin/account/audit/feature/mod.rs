@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use http::Method;
 use serde_json::Value;
-use stead_feature::calls::json_body;
-use stead_feature::{Caller, Context, Feature, Route, fail};
+use stead_feature::calls::{json_body, within};
+use stead_feature::{Caller, Context, Feature, Route};
 use stead_http::audit::{Attempt, AuditLog, Event, Outcome};
 use stead_http::node_api::NodeApiResult;
 use stead_model::audit::Entry;
 use stead_sys::backoff::Backoff;
-use stead_sys::error::ErrorKind;
 use stead_sys::{clock, ids};
 use tokio::sync::Notify;
 
@@ -116,8 +115,7 @@ impl Audit {
             let (root, body) = (Caller::root(), json_body(&batch));
             self.cx.call_api_as(&root, Method::PUT, "audit/entries", body).await.map(drop)
         };
-        let sent = tokio::time::timeout(SEND_TIMEOUT, call).await;
-        sent.map_err(|_| fail(ErrorKind::Unavailable, "the request to the leader timed out"))??;
+        within(SEND_TIMEOUT, "the request to the leader timed out", call).await??;
         self.spool().acknowledge();
         Ok(())
     }

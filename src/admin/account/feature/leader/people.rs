@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use serde::Deserialize;
-use stead_feature::{Grant, Store, fail, now};
+use stead_feature::{Grant, IntoApi as _, Store, fail, now};
 use stead_http::node_api::NodeApiResult;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::ids;
 use stead_sys::text::excerpt;
 use stead_view::account::{User, UserLink};
@@ -73,8 +73,8 @@ pub(crate) async fn invite(
 ) -> NodeApiResult<Option<UserLink>> {
     let (store, role) = (it.cx.store()?, request.role()?);
     if !store.0.has_acl() {
-        let text = "users need ACLs, which are disabled; hint: set `acl { enabled = true }`";
-        return Err(fail(ErrorKind::Invalid, text));
+        let text = "users need ACLs, which are disabled";
+        return Err(Error::invalid(text).hint("set `acl { enabled = true }`").into_api());
     }
     let _writing = it.writing.lock().await;
     if request.first_admin {

@@ -10,7 +10,7 @@ use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use stead_feature::calls::json_body;
-use stead_feature::{Context, Store, api_error, fail, now};
+use stead_feature::{Context, Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::Timestamp;
 use stead_model::acl::user::SECRET_PREFIX;
@@ -127,7 +127,7 @@ impl Record {
     pub(super) async fn delete(&self, store: &Store) -> NodeApiResult<()> {
         if self.token(store).is_some() {
             let change = AclChange::DeleteTokens(vec![self.id.clone()]);
-            store.0.change_acl(change).await.map_err(|error| api_error(&error))?;
+            store.0.change_acl(change).await?;
         }
         store.delete(&format!("{PREFIX}{}", self.id)).await
     }
@@ -151,7 +151,7 @@ impl Record {
         let exists = self.token(&store).is_some();
         let change =
             if exists { AclChange::UpdateToken(token) } else { AclChange::AddToken(token) };
-        store.0.change_acl(change).await.map(drop).map_err(|error| api_error(&error))
+        Ok(store.0.change_acl(change).await.map(drop)?)
     }
 
     pub(super) fn recovery_codes(&self) -> usize {

@@ -4,10 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use http::Method;
-use stead_feature::calls::read_json;
 use stead_feature::{Store, now};
-use stead_http::Body;
 use stead_model::{Node, NodeStatus};
 use stead_sys::{clock, cluster_clock};
 
@@ -65,10 +62,7 @@ async fn measure(cx: &Alerts, store: &Store) -> Offsets {
 }
 
 async fn query(cx: &Alerts, node: &Arc<Node>) -> Option<(String, i64)> {
-    let call = async {
-        let body = cx.call_node(node, Method::GET, "client/alerts/clock", Body::empty()).await;
-        read_json::<i64>(body.ok()?).await.ok()
-    };
-    let time = tokio::time::timeout(QUERY_TIMEOUT, call).await.ok()??;
+    let call = cx.get_node::<i64>(node, "client/alerts/clock");
+    let time = tokio::time::timeout(QUERY_TIMEOUT, call).await.ok()?.ok()?;
     Some((node.name.clone(), time.saturating_sub(clock::unix_nanos()) / SECOND))
 }

@@ -4,10 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use http::Method;
-use stead_feature::calls::read_json;
 use stead_feature::{Store, now};
-use stead_http::Body;
 use stead_model::{Node, NodeStatus};
 
 use crate::detect::disks::{self, Disk};
@@ -44,8 +41,7 @@ async fn query(cx: &Alerts, node: &Arc<Node>) -> (String, Option<Vec<Disk>>) {
         if node.status == NodeStatus::Down {
             return None;
         }
-        let body = cx.call_node(node, Method::GET, "client/alerts/disks", Body::empty()).await;
-        read_json::<Vec<Disk>>(body.ok()?).await.ok()
+        cx.get_node(node, "client/alerts/disks").await.ok()
     };
     (node.name.clone(), tokio::time::timeout(QUERY_TIMEOUT, call).await.ok().flatten())
 }

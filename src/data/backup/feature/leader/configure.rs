@@ -3,26 +3,27 @@
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use stead_feature::{Store, fail, now};
+use stead_feature::calls::within;
+use stead_feature::{IntoApi as _, Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::Timestamp;
 use stead_server::gate::Gate;
 use stead_sys::clock;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 use stead_view::{BackupConfig, BackupConfigRequest, BackupConfigured};
 use tokio::sync::MutexGuard;
 
 use super::queue::Work;
 use super::records::{self, HISTORY, ITEMS, MAIN, Settings};
-use super::repository::{self, engine_error};
+use super::repository;
 use super::targets::Results;
 use super::{alerts, runner};
 use crate::feature::Backups;
 use crate::feature::node::{self, Repository};
 use crate::history::{self, History};
 use crate::target::Target;
-use crate::{Failure, RecoveryKey, Session, settings};
+use crate::{EngineError, Failure, RecoveryKey, Session, settings};
 
 /// Time for which a change of the repository waits for the running operation.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -74,11 +75,8 @@ impl<'a> Change<'a> {
     /// Fails if another target has the repository with this ID.
     pub(super) fn check_unused(&self, id: &str) -> NodeApiResult<()> {
         if let Some(other) = self.others.iter().find(|it| it.repository_id == id) {
-            let text = format!(
-                "target {} has the same repository; hint: choose an empty target",
-                other.name
-            );
-            return Err(fail(ErrorKind::Conflict, text));
+            let text = format!("target {} has the same repository", other.name);
+            return Err(Error::conflict(text).hint("choose an empty target").into_api());
         }
         Ok(())
     }
@@ -170,9 +168,9 @@ pub(crate) async fn turn_off(cx: &Backups, store: &Store, name: &str) -> NodeApi
     let _idle = wait_until_idle(cx).await?;
     let all = Settings::all(store)?;
     if name == MAIN && all.len() > 1 {
-        let text = "the first target cannot be removed alone; hint: replace it with `stead backup \
-                    init`, or omit -target to turn backups off";
-        return Err(fail(ErrorKind::Invalid, text));
+        let text = "the first target cannot be removed alone";
+        let hint = "replace it with `stead backup init`, or omit -target to turn backups off";
+        return Err(Error::invalid(text).hint(hint).into_api());
     }
     let removed = if name.is_empty() { all } else { Settings::select(store, name)? };
     for settings in removed.iter().rev() {
@@ -192,9 +190,8 @@ fn schedules(config: &BackupConfig) -> [&str; 4] {
 
 async fn wait_until_idle(cx: &Backups) -> NodeApiResult<MutexGuard<'_, ()>> {
     tokio::time::timeout(IDLE_TIMEOUT, cx.operating.lock()).await.map_err(|_| {
-        let text = "an operation is using the repository; hint: wait for it, or run \
-                    `stead backup cancel`";
-        fail(ErrorKind::Conflict, text)
+        let text = "an operation is using the repository";
+        Error::conflict(text).hint("wait for it, or run `stead backup cancel`").into_api()
     })
 }
 
@@ -211,9 +208,9 @@ fn requested_repository(
         (None, Some(current)) => current.target.clone(),
         (None, None) => return Err(invalid("a target is required to set up backups")),
     };
-    target.validate().map_err(|error| engine_error(error.into()))?;
+    target.validate().map_err(EngineError::from)?;
     let key = match (&request.key, current) {
-        (Some(key), _) => key.parse::<RecoveryKey>().map_err(engine_error)?,
+        (Some(key), _) => key.parse::<RecoveryKey>()?,
         (None, Some(current)) => current.key.clone(),
         (None, None) => RecoveryKey::generate(),
     };
@@ -231,11 +228,11 @@ async fn open(
 ) -> NodeApiResult<Settings> {
     let session = Session::init(&repository.options(cx)).await.map_err(|error| {
         if error.failure != Failure::WrongKey || request.key.is_some() {
-            return engine_error(error);
+            return error.into();
         }
-        let text = "the target already holds a repository with another key; hint: pass its \
-                    recovery key with -key-file, or choose an empty target";
-        fail(ErrorKind::Conflict, text)
+        let text = "the target already holds a repository with another key";
+        let hint = "pass its recovery key with -key-file, or choose an empty target";
+        Error::conflict(text).hint(hint).into_api()
     })?;
     let Repository { target, key, .. } = repository;
     (response.created, response.key) = (session.created(), key.expose().to_owned());
@@ -263,8 +260,7 @@ async fn probe_nodes(
     let repository = settings.repository();
     for node in repository::nodes(store) {
         let probe = repository::on_node(store, &node, node::probe(cx, &node, &repository));
-        let late = |_| Err(fail(ErrorKind::Unavailable, "no response within a minute"));
-        match tokio::time::timeout(PROBE_TIMEOUT, probe).await.unwrap_or_else(late) {
+        match within(PROBE_TIMEOUT, "no response within a minute", probe).await.flatten() {
             Ok(warnings) => {
                 let clipped = warnings.iter().map(|it| history::clip(it, MAX_WARNING_BYTES));
                 settings.warnings.extend(clipped);

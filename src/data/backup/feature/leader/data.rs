@@ -11,7 +11,7 @@ use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde::de::DeserializeOwned;
 use stead_feature::calls::read_json;
-use stead_feature::{Store, fail};
+use stead_feature::{IntoApi as _, Store, fail};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse, Resource};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::acl::rules::HostVolumeCapability::{MountReadonly, MountReadwrite};
@@ -19,12 +19,12 @@ use stead_model::acl::{Capability, Permission};
 use stead_model::host_volume::named_key;
 use stead_model::{JobKey, Node};
 use stead_project::{Record, volumes_of};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 use stead_view::{DataCopies, DataCopy, DataListing, DataSize, DataVolume, JobData};
 
 use super::records::Settings;
-use super::repository::{self, engine_error};
+use super::repository;
 use crate::Session;
 use crate::catalog::Catalog;
 use crate::feature::node::files::{self, Query};
@@ -70,9 +70,9 @@ fn check_reader(request: &FeatureRequest<'_>, item: &Item) -> NodeApiResult<()> 
     {
         return request.require_control(namespace, owners);
     }
-    let text = "Permission denied; hint: reading a volume needs read-fs, submit-job and the right to \
-                mount it, and a host path needs a management token";
-    Err(fail(ErrorKind::Denied, text))
+    let hint = "reading a volume needs read-fs, submit-job and the right to mount it, and a host \
+                path needs a management token";
+    Err(Error::new(ErrorKind::Denied, "Permission denied").hint(hint).into_api())
 }
 
 fn is_data(item: &Item) -> bool {
@@ -242,7 +242,7 @@ async fn open_backup(
 ) -> NodeApiResult<(Session, ItemPath, DataCopy)> {
     let settings = Settings::of_target(store, request.param("target"))?;
     let mut session = Box::pin(repository::open(cx, &settings)).await?;
-    let catalog = Box::pin(Catalog::read(&mut session)).await.map_err(engine_error)?;
+    let catalog = Box::pin(Catalog::read(&mut session)).await?;
     let backup = catalog
         .backups
         .iter()
@@ -267,7 +267,7 @@ pub(crate) async fn list(cx: &Backups, request: &FeatureRequest<'_>) -> NodeApiR
     }
     let _slot = cx.backup_readers.take().await?;
     let (mut session, at, copy) = open_backup(cx, store, request).await?;
-    let listing = session.list_page(at, after).await.map_err(engine_error)?;
+    let listing = session.list_page(at, after).await?;
     Ok(DataListing { copy: Some(copy), ..listing })
 }
 
@@ -290,7 +290,7 @@ pub(crate) async fn download(
     let export = Box::pin(async move {
         let exported = session.export(at, &mut writer).await;
         drop((writer, session, slot));
-        exported.map_err(engine_error)
+        Ok(exported?)
     });
     transfer::respond(cx, reader, export).await
 }

@@ -1,11 +1,11 @@
 //! The running operation with its progress, and those that wait for it. They last for one term.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
-use stead_feature::{Store, fail, now};
+use stead_feature::{IntoApi as _, Store, fail, now};
 use stead_http::node_api::NodeApiResult;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::tasks::CancellationToken;
 use stead_view::BackupOperation;
 use tokio::sync::Notify;
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::records::Settings;
 use super::restore;
 use super::upkeep::Upkeep;
-use crate::history;
+use crate::{history, lock};
 
 const MAX_QUEUED: usize = 8;
 const ID_LENGTH: usize = 8;
@@ -128,9 +128,9 @@ impl Queue {
             return Ok(waiting.operation.view());
         }
         if entries.len() >= MAX_QUEUED {
-            let text =
-                format!("{MAX_QUEUED} operations are queued; hint: see `stead backup status`");
-            return Err(fail(ErrorKind::Busy, text));
+            let text = format!("{MAX_QUEUED} operations are queued");
+            let hint = "see `stead backup status`";
+            return Err(Error::new(ErrorKind::Busy, text).hint(hint).into_api());
         }
         let view = BackupOperation {
             id: stead_sys::ids::uuid().chars().take(ID_LENGTH).collect(),
@@ -216,8 +216,4 @@ impl Queue {
 
 fn term(store: &Store) -> Option<u64> {
     store.0.raft().leadership().borrow().term()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use stead_feature::{Store, fail};
+use stead_feature::{IntoApi as _, Store};
 use stead_http::node_api::NodeApiResult;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::Error;
 use stead_sys::text::excerpt;
 use stead_view::{BackupConfig, BackupItem};
 
@@ -51,8 +51,8 @@ impl Settings {
     /// Returns the first target, or fails if backups are not set up.
     pub(crate) fn require(store: &Store) -> NodeApiResult<Self> {
         store.get(SETTINGS)?.ok_or_else(|| {
-            let text = "backups are not set up; hint: run `stead backup init <target>`";
-            fail(ErrorKind::NotFound, text)
+            let text = "backups are not set up";
+            Error::not_found(text).hint("run `stead backup init <target>`").into_api()
         })
     }
 
@@ -74,8 +74,8 @@ impl Settings {
         }
         Self::require(store)?;
         let names = others.into_iter().map(|it| it.name).collect::<Vec<_>>().join(", ");
-        let text = format!("target `{}` not found; hint: use one of {names}", excerpt(name));
-        Err(fail(ErrorKind::NotFound, text))
+        let text = format!("target `{}` not found", excerpt(name));
+        Err(Error::not_found(text).hint(format!("use one of {names}")).into_api())
     }
 
     /// Returns the target with this name, or the first if `name` is empty.

@@ -5,7 +5,7 @@ use stead_http::node_api::NodeApiResult;
 
 use super::queue::Operation;
 use super::records::{self, HISTORY, Settings};
-use super::repository::{self, engine_error};
+use super::repository;
 use super::run::counted;
 use super::targets::Results;
 use crate::Repaired;
@@ -22,10 +22,9 @@ pub(super) async fn repair(
 ) -> NodeApiResult<String> {
     let mut session = repository::open(cx, settings).await?;
     operation.phase("reading all data");
-    let repaired = session.repair(|it| operation.progress(it.done, it.total)).await;
-    let repaired = repaired.map_err(engine_error)?;
+    let repaired = session.repair(|it| operation.progress(it.done, it.total)).await?;
     operation.phase("correcting the manifests");
-    let (catalog, dropped) = Catalog::rewrite(&mut session).await.map_err(engine_error)?;
+    let (catalog, dropped) = Catalog::rewrite(&mut session).await?;
     for id in &dropped {
         let text = format!("backup {id} has lost its manifest");
         operation.warn(format!("{text}; restic can read its snapshots until the next prune"));
@@ -36,7 +35,7 @@ pub(super) async fn repair(
         incomplete += usize::from(report_losses(store, settings, backup, operation).await?);
     }
     operation.phase("checking the repository");
-    session.check(0, |it| operation.progress(it.done, it.total)).await.map_err(engine_error)?;
+    session.check(0, |it| operation.progress(it.done, it.total)).await?;
     Results::update(store, &settings.name, |it| it.is_damaged = false).await?;
     Ok(summary(repaired, incomplete))
 }

@@ -7,34 +7,34 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use stead_feature::calls::within;
 use stead_feature::{Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::Node;
 use stead_state::{Table, Topic};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{ErrorKind, split_hint};
 use stead_sys::{remove_tree, tasks};
 
 use super::records::Settings;
+use crate::Session;
 use crate::catalog::Catalog;
 use crate::feature::Backups;
 pub(crate) use crate::placement::is_alive;
-use crate::{EngineError, Session};
 
 /// Time in which a request must have read the manifests.
 const READ_TIMEOUT: Duration = Duration::from_mins(5);
 
 pub(crate) async fn open(cx: &Backups, settings: &Settings) -> NodeApiResult<Session> {
-    Session::open(&settings.repository().options(cx)).await.map_err(engine_error)
+    Ok(Session::open(&settings.repository().options(cx)).await?)
 }
 
 /// Reads the manifests for a request, beside the running operation.
 pub(super) async fn read_catalog(cx: &Backups, settings: &Settings) -> NodeApiResult<Catalog> {
     let read = async {
         let _reading = cx.reading.lock().await;
-        Catalog::read(&mut open(cx, settings).await?).await.map_err(engine_error)
+        Ok(Catalog::read(&mut open(cx, settings).await?).await?)
     };
-    let late = |_| Err(fail(ErrorKind::Unavailable, "failed to list the backups: timed out"));
-    tokio::time::timeout(READ_TIMEOUT, read).await.unwrap_or_else(late)
+    within(READ_TIMEOUT, "failed to list the backups: timed out", read).await?
 }
 
 /// Like [`read_catalog`]. An error names another target, if there is one.
@@ -46,20 +46,12 @@ pub(super) async fn read_for_restore(
     let other = Settings::all(store)?.into_iter().map(|it| it.name).find(|it| *it != settings.name);
     read_catalog(cx, settings).await.map_err(|error| {
         let Some(other) = other else { return error };
-        let lead = if error.text.contains("hint: ") { "or" } else { "hint:" };
+        let lead = if split_hint(&error.text).1.is_some() { "or" } else { "hint:" };
         fail(
             error.kind,
             format!("{}; {lead} read another target with `-target {other}`", error.text),
         )
     })
-}
-
-pub(crate) fn engine_error(error: EngineError) -> NodeApiError {
-    let (kind, message) = (error.kind(), error.message);
-    match error.hint {
-        Some(hint) => fail(kind, format!("{message}; hint: {hint}")),
-        None => fail(kind, message),
-    }
 }
 
 /// Returns all nodes, by name.

@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use stead_feature::{Store, fail};
+use stead_feature::{IntoApi as _, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::Job;
 use stead_operation::Lease;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind, split_hint};
 use stead_sys::text::excerpt;
 use stead_view::BackupItem;
 
@@ -114,8 +114,9 @@ pub(super) async fn review(
 fn newly_uncovered(item: &Item, history: &[Past<'_>]) -> Option<Notice> {
     let last = || history.iter().flat_map(|it| &it.manifest.items).find(|it| it.is_same(item));
     let is_new = item.is_uncovered() && !last().is_some_and(Item::is_uncovered);
-    let (cause, hint) = item.reason.split_once("; hint: ").filter(|_| is_new)?;
-    Some(Notice { item: item.clone(), predicate: format!("is {cause}"), hint: hint.to_owned() })
+    let (cause, hint) = split_hint(&item.reason);
+    let hint = hint.filter(|_| is_new)?.to_owned();
+    Some(Notice { item: item.clone(), predicate: format!("is {cause}"), hint })
 }
 
 /// Stores as many baselines as fit. A server with a full disk must still complete the backup.
@@ -250,15 +251,12 @@ fn find(newest: &[Document], name: &str, request: &AcceptRequest) -> NodeApiResu
     match (found.next(), found.next()) {
         (Some(only), None) => Ok(only),
         (Some(_), Some(_)) => {
-            let hint = "hint: select one with -node or -namespace";
-            Err(fail(ErrorKind::Invalid, format!("several items are named `{name}`; {hint}")))
+            let text = format!("several items are named `{name}`");
+            Err(Error::invalid(text).hint("select one with -node or -namespace").into_api())
         }
         (None, _) => {
-            let text = format!(
-                "the newest backup does not report `{name}` as missing or smaller; hint: `stead \
-                 backup status` lists the items"
-            );
-            Err(fail(ErrorKind::NotFound, text))
+            let text = format!("the newest backup does not report `{name}` as missing or smaller");
+            Err(Error::not_found(text).hint("`stead backup status` lists the items").into_api())
         }
     }
 }

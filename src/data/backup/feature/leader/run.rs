@@ -19,7 +19,7 @@ use tokio_util::io::StreamReader;
 
 use super::queue::Operation;
 use super::records::{self, Settings};
-use super::repository::{self, Scratch, engine_error};
+use super::repository::{self, Scratch};
 use super::review::{Start, review};
 use super::{deployments, former, images};
 use crate::catalog::{self, Catalog};
@@ -96,12 +96,12 @@ pub(super) async fn back_up(
     };
     let earlier = match earlier {
         Some(catalog) => catalog,
-        None => Catalog::read(&mut session).await.map_err(engine_error)?,
+        None => Catalog::read(&mut session).await?,
     };
     date_after(&mut manifest, &earlier.backups);
     let mut backup = Document { manifest, details };
     let notices = Box::pin(review(cx, store, &mut session, &earlier, &start, &mut backup)).await?;
-    catalog::write(&mut session, &backup).await.map_err(engine_error)?;
+    catalog::write(&mut session, &backup).await?;
     for notice in notices {
         notice.send(cx, operation).await;
     }
@@ -241,7 +241,7 @@ async fn save_state(
     id: &str,
 ) -> NodeApiResult<Item> {
     let label = label(id, Kind::State.as_str(), manifest::STATE_PATH);
-    let saved = session.save_stream(&label, state, |_| {}).await.map_err(engine_error)?;
+    let saved = session.save_stream(&label, state, |_| {}).await?;
     Ok(Item { is_file: true, ..item(Kind::State, label, saved) })
 }
 
@@ -260,7 +260,7 @@ async fn save_jobs(
     id: &str,
 ) -> NodeApiResult<Item> {
     let label = label(id, Kind::Jobs.as_str(), manifest::JOBS_PATH);
-    let saved = session.save_bytes(&label, &encode(&definitions)?).await.map_err(engine_error)?;
+    let saved = session.save_bytes(&label, &encode(&definitions)?).await?;
     let name = |it: Definition| JobRef { namespace: it.job.namespace, id: it.job.id };
     let jobs = definitions.into_iter().map(name).collect();
     Ok(Item { is_file: true, jobs, ..item(Kind::Jobs, label, saved) })
@@ -281,7 +281,7 @@ async fn save_server(
     let node_name = cx.config.name.clone();
     let label = Label { host: node_name.clone(), ..label(id, Kind::Node.as_str(), SERVER_PATH) };
     let source = Source::Directory { dir, excludes: Vec::new(), origin: None };
-    let saved = session.save(&label, &source, |_| {}).await.map_err(engine_error)?;
+    let saved = session.save(&label, &source, |_| {}).await?;
     Ok(Item { node_name, ..item(Kind::Node, label, saved) })
 }
 

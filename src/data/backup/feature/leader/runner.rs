@@ -1,6 +1,7 @@
 //! The leader's loop: queues scheduled operations, executes the queue, records the results and
 //! raises alerts.
 
+use std::iter::successors;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use futures::FutureExt as _;
 use stead_alert::{Alert, Event};
 use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{ErrorKind, split_hint};
 use stead_sys::{clock, cluster_clock};
 use stead_view::BackupOperation;
 
@@ -195,9 +196,11 @@ pub(super) fn finish(operation: &Operation, result: NodeApiResult<String>) -> Ba
         }
     };
     status.clone_into(&mut view.status);
-    if let Some((error, hint)) = view.error.clone().rsplit_once("hint: ") {
-        error.trim_end_matches([';', ' ', '\n']).clone_into(&mut view.error);
-        hint.clone_into(&mut view.hint);
+    // The errors of several targets each have a hint, and only the last one is split off.
+    if let Some(hint) = successors(split_hint(&view.error).1, |rest| split_hint(rest).1).last() {
+        let error = &view.error[..view.error.len() - hint.len() - "hint: ".len()];
+        (view.error, view.hint) =
+            (error.trim_end_matches([';', ' ', '\n']).to_owned(), hint.to_owned());
     }
     view
 }

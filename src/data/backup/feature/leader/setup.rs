@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use stead_feature::{Store, fail};
+use stead_feature::calls::within;
+use stead_feature::{IntoApi as _, Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::acl::Secret;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::tasks::blocking;
 use stead_view::{
     BackupConfigured, BackupSetup, BackupSetupRequest, BackupSetupTest, BackupTargetForm,
@@ -14,7 +15,6 @@ use stead_view::{
 
 use super::configure::{self, Change};
 use super::records::{MAIN, SETTINGS, Settings};
-use super::repository::engine_error;
 use crate::feature::{Backups, node};
 use crate::target::Target;
 use crate::target::form::{self, Filled};
@@ -43,7 +43,7 @@ async fn complete(
     let key_dir = cx.config.data_dir.join("backup");
     let filled = blocking(move || Ok(form::complete(&fields, stored.as_ref(), &key_dir))).await;
     let filled = filled.map_err(|error| fail(ErrorKind::Internal, error.to_string()))?;
-    filled.map_err(|error| engine_error(error.into()))
+    Ok(filled.map_err(EngineError::from)?)
 }
 
 /// Validates the settings, and writes, reads and deletes a file on the target.
@@ -60,9 +60,8 @@ pub(crate) async fn test(
     let repository = change.repository(&settings)?;
     let _slot = cx.backup_readers.take().await?;
     let options = repository.options(cx);
-    let tested = tokio::time::timeout(TEST_TIMEOUT, Box::pin(Session::test(&options))).await;
-    let tested = tested
-        .map_err(|_| fail(ErrorKind::Unavailable, "the target did not respond within a minute"))?;
+    let test = Box::pin(Session::test(&options));
+    let tested = within(TEST_TIMEOUT, "the target did not respond within a minute", test).await?;
     let id = tested.map_err(|error| explain(error, &filled))?;
     change.check_unused(&id)?;
     let is_new = settings.key.is_none() && !store.contains(SETTINGS);
@@ -81,7 +80,7 @@ pub(crate) async fn test(
 
 fn explain(error: EngineError, filled: &Filled) -> NodeApiError {
     let key = &filled.public_key;
-    engine_error(match error.failure {
+    NodeApiError::from(match error.failure {
         Failure::WrongKey => EngineError::new(
             Failure::WrongKey,
             "the target holds backups with another recovery key",
@@ -102,10 +101,8 @@ pub(crate) async fn save(
 ) -> NodeApiResult<BackupConfigured> {
     let BackupSetupRequest { target, mut settings } = request;
     let untested = |subject: &str| {
-        fail(
-            ErrorKind::Invalid,
-            format!("the {subject} is not confirmed; hint: test the target first"),
-        )
+        let text = format!("the {subject} is not confirmed");
+        Error::invalid(text).hint("test the target first").into_api()
     };
     if settings.key.is_none() && !store.contains(SETTINGS) {
         return Err(untested("recovery key"));

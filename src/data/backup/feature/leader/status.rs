@@ -1,8 +1,8 @@
 //! The responses of the routes that only read.
 
-use stead_feature::{Store, fail};
+use stead_feature::{IntoApi as _, Store};
 use stead_http::node_api::NodeApiResult;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::Error;
 use stead_sys::text::excerpt;
 use stead_view::{Backup, BackupOperation, BackupOverview, BackupStatus};
 
@@ -72,12 +72,8 @@ pub(crate) fn operation(cx: &Backups, store: &Store, id: &str) -> NodeApiResult<
     let stored = if id.is_empty() { newest } else { history.find(id) };
     let found = stored.cloned().or_else(|| cx.queue.last().filter(|last| last.id == id));
     found.ok_or_else(|| {
-        let text = format!(
-            "operation `{}` not found; hint: a change of the leader drops operations that have not \
-             started",
-            excerpt(id)
-        );
-        fail(ErrorKind::NotFound, text)
+        let hint = "a change of the leader drops operations that have not started";
+        Error::not_found(format!("operation `{}` not found", excerpt(id))).hint(hint).into_api()
     })
 }
 

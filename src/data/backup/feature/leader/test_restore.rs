@@ -2,14 +2,14 @@
 
 use futures::FutureExt as _;
 use stead_feature::{Store, fail};
-use stead_http::node_api::NodeApiResult;
+use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::{Job, JobType, project};
 use stead_sys::error::ErrorKind;
 use stead_view::{BackupOperation, Checklist};
 
 use super::queue::{Operation, Work};
 use super::records::{self, Settings};
-use super::repository::{self, engine_error};
+use super::repository;
 use super::run::counted;
 use super::targets::{self, Results};
 use super::upkeep;
@@ -80,7 +80,7 @@ async fn test(
         return Err(refuse(format!("the backup did not succeed: {}", run.error)));
     }
     let mut session = repository::open(cx, settings).await?;
-    let catalog = Catalog::read(&mut session).await.map_err(engine_error)?;
+    let catalog = Catalog::read(&mut session).await?;
     let backup = catalog.backups.iter().find(|it| it.id == backup_id && !it.is_partial());
     let backup = backup.ok_or_else(|| refuse(format!("backup {backup_id} was not completed")))?;
     let has_volumes = check_coverage(store, backup).map_err(refuse)?;
@@ -95,7 +95,7 @@ async fn test(
                 if error.failure == Failure::Damaged {
                     targets::record_damage(store, Some(&settings.repository_id), operation).await?;
                 }
-                return Err(refuse(format!("{}: {}", item.label(), engine_error(error))));
+                return Err(refuse(format!("{}: {}", item.label(), NodeApiError::from(error))));
             }
             _ if item.kind == Kind::Node => {}
             Tested::Restored { files: count } => {

@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde::Serialize;
 use stead_alert::{Alert, Event};
-use stead_feature::{Store, fail};
+use stead_feature::{IntoApi as _, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, Node, NodeId, NodeStatus};
 use stead_state::State;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 use stead_view::{TrashEntry, TrashList};
 
@@ -94,8 +94,9 @@ pub(crate) async fn find(
     }
     let has_all = |node: &&Arc<Node>| entries.iter().all(|it| it.node_id == node.id.as_str());
     let node = store.0.state().nodes().find(has_all).cloned();
-    let text = "the entries are on several nodes; hint: put them back one by one";
-    Ok((node.ok_or_else(|| fail(ErrorKind::Invalid, text))?, entries))
+    let text = "the entries are on several nodes";
+    let hint = "put them back one by one";
+    Ok((node.ok_or_else(|| Error::invalid(text).hint(hint).into_api())?, entries))
 }
 
 /// Refuses to create a deleted volume from its standby copy while the trash has the original. The
@@ -110,11 +111,14 @@ fn check_not_outdated(state: &State, entry: &TrashEntry, all: &[TrashEntry]) -> 
     };
     let Some(original) = all.iter().rfind(is_original) else { return Ok(()) };
     let text = format!(
-        "entry {} is a standby copy of {}, whose original is in the trash of {}; hint: run `stead \
-         trash restore {}`; after that, the copy is restored as a volume of its own",
-        entry.id, entry.name, original.node_name, original.id
+        "entry {} is a standby copy of {}, whose original is in the trash of {}",
+        entry.id, entry.name, original.node_name
     );
-    Err(fail(ErrorKind::Conflict, text))
+    let hint = format!(
+        "run `stead trash restore {}`; after that, the copy is restored as a volume of its own",
+        original.id
+    );
+    Err(Error::conflict(text).hint(hint).into_api())
 }
 
 /// Returns whether the jobs that mount the host volume or path of an entry are all on other nodes.

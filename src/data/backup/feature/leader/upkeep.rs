@@ -1,16 +1,16 @@
 //! Checks and prunes repositories, and starts repairs.
 
 use futures::FutureExt as _;
-use stead_feature::{Store, fail, now};
+use stead_feature::{IntoApi as _, Store, fail, now};
 use stead_http::node_api::NodeApiResult;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_view::BackupPrune;
 use tokio::io::AsyncWriteExt as _;
 
 use super::queue::{Operation, Work};
 use super::records::Settings;
 use super::repair::repair;
-use super::repository::{self, Scratch, engine_error};
+use super::repository::{self, Scratch};
 use super::restore::recent;
 use super::run::counted;
 use super::status::backup_view;
@@ -121,16 +121,16 @@ async fn check(
     if is_damaged || (checked.is_ok() && percent == 100) {
         Results::update(store, &settings.name, |it| it.is_damaged = is_damaged).await?;
     }
-    checked.map_err(engine_error)?;
+    checked?;
     // Another sample can miss the damage.
     refuse_damage(store, settings)?;
-    let catalog = Catalog::read(&mut session).await.map_err(engine_error)?;
+    let catalog = Catalog::read(&mut session).await?;
     if let Some(fault) = catalog.faults().first() {
         return Err(fail(ErrorKind::Internal, fault));
     }
     let Some(backup) = catalog.backups.iter().find(|it| it.find(Kind::State).is_some()) else {
-        let text = "the repository has no backup; hint: run `stead backup run`";
-        return Err(fail(ErrorKind::NotFound, text));
+        let text = "the repository has no backup";
+        return Err(Error::not_found(text).hint("run `stead backup run`").into_api());
     };
 
     let restored = restore_state(cx, store, settings, session, backup, operation).await?;
@@ -160,7 +160,7 @@ pub(super) async fn restore_state(
     let scratch = Scratch::create(store).await?;
     let path = scratch.path().join("state.snap");
     let mut file = tokio::fs::File::create(&path).await.map_err(|it| Scratch::error(&it))?;
-    session.dump(&state.snapshot, &state.path, &mut file, |_| {}).await.map_err(engine_error)?;
+    session.dump(&state.snapshot, &state.path, &mut file, |_| {}).await?;
     file.flush().await.map_err(|it| Scratch::error(&it))?;
     session.close().await;
     let restored = cx.recovery.check_snapshot(&path, settings.key.expose(), scratch.path()).await;
@@ -189,7 +189,7 @@ async fn check_structure(
     if matches!(planned, Err(EngineError { failure: Failure::Damaged, .. })) {
         targets::record_damage(store, Some(&settings.repository_id), operation).await?;
     }
-    planned.map(drop).map_err(engine_error)
+    Ok(planned.map(drop)?)
 }
 
 /// Returns the backups that a prune would keep and remove.
@@ -219,7 +219,7 @@ async fn prune(
     }
     let mut session = repository::open(cx, settings).await?;
     check_structure(store, settings, &mut session, operation).await?;
-    let catalog = Catalog::read(&mut session).await.map_err(engine_error)?;
+    let catalog = Catalog::read(&mut session).await?;
     // The queue excludes the backups of this cluster, so only others need the grace period.
     let own = store.0.state().cluster_id().unwrap_or_default().to_owned();
     let is_exclusive = catalog.backups.iter().all(|backup| backup.cluster_id == own);
@@ -239,7 +239,7 @@ async fn prune(
     let time = now() + if is_immediate && is_exclusive { ORPHAN_AGE + 1 } else { 0 };
     // The manifests go first, so that an interruption leaves no backup without its data.
     let (manifests, rest) = catalog.removable(&remove, time);
-    session.forget(&[manifests, rest].concat()).await.map_err(engine_error)?;
+    session.forget(&[manifests, rest].concat()).await?;
     drop(planning);
 
     operation.phase("deleting unused data");
@@ -252,7 +252,7 @@ async fn prune(
         }
         result => result,
     };
-    let pruned = pruned.map_err(engine_error)?;
+    let pruned = pruned?;
     let later = match pruned.pending_bytes >> 20 {
         0 => String::new(),
         mib => format!(", and a prune after 23 hours or with -now frees {mib} MiB"),

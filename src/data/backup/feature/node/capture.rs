@@ -6,16 +6,16 @@ use std::time::Duration;
 use std::{fs, io};
 
 use stead_client::ClientEndpoint;
-use stead_feature::fail;
+use stead_feature::{IntoApi as _, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::clock;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::tasks::blocking;
 use tokio::sync::watch;
 
 use super::journal::Entry;
 use super::survey::{self, Survey};
-use super::{Local, MOVE_HOLD_PREFIX, engine_error, failed};
+use super::{Local, MOVE_HOLD_PREFIX, failed};
 use crate::Session;
 use crate::feature::Backups;
 use crate::local::copier::{Copier, Pair, Request, Results};
@@ -76,7 +76,7 @@ pub(super) async fn stage(
     entries: &[&Entry],
     session: &mut Session,
 ) -> NodeApiResult<Option<Duration>> {
-    let stage = async { session.stage_capture().await.map_err(engine_error) };
+    let stage = async { Ok(session.stage_capture().await?) };
     Ok(paused(local, survey, entries, stage).await?.1)
 }
 
@@ -224,8 +224,8 @@ async fn freeze_for<T>(
         let result = work.await;
         // A stop that began just before the pause has not waited for its end.
         if held.iter().any(|it| !it.task.handle.is_paused()) {
-            let text = "a paused container continued while its data was copied; hint: try again";
-            return Err(fail(ErrorKind::Conflict, text));
+            let text = "a paused container continued while its data was copied";
+            return Err(Error::conflict(text).hint("try again").into_api());
         }
         result
     };
@@ -236,9 +236,8 @@ async fn freeze_for<T>(
     drop((frozen, checks));
     let results = results.ok_or_else(|| {
         let (seconds, hint) = (limit.time.as_secs(), limit.hint);
-        let text =
-            format!("the changes could not be copied within a pause of {seconds} s; hint: {hint}");
-        fail(ErrorKind::Internal, text)
+        let text = format!("the changes could not be copied within a pause of {seconds} s");
+        Error::internal(text).hint(hint).into_api()
     })?;
     Ok((results?, Some(since.elapsed())))
 }

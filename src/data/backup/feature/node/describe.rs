@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use stead_http::node_api::NodeApiResult;
+use stead_sys::error::split_hint;
 use stead_sys::file_system::FileSystem;
 
 use super::survey::{User, users, with_timeout};
@@ -29,8 +30,7 @@ pub(super) async fn describe(
         let (node_id, installation) = (local.client.node().id.to_string(), installation.clone());
         let checked = local.client.check_disks(&[host_path.as_str().into()]).await;
         // The hint is about starting tasks.
-        let missing_disk =
-            checked.err().and_then(|it| it.split("; hint").next().map(str::to_owned));
+        let missing_disk = checked.err().map(|it| split_hint(&it).0.to_owned());
         let other_disk = local.client.other_disk(Path::new(&host_path)).await;
         let read = move || {
             let path = Path::new(&host_path);

@@ -17,7 +17,7 @@ use super::destination::{self, Destination, Wanted};
 use super::journal::{Entry, Operation};
 use super::patch::{Draft, Progress};
 use super::survey::Survey;
-use super::{Local, Repository, engine_error, failed, in_volume, space, spared, stage};
+use super::{Local, Repository, failed, in_volume, space, spared, stage};
 use crate::details::Link;
 use crate::local::copier::check_space;
 use crate::local::links::{self, Resolved};
@@ -110,7 +110,7 @@ pub(super) async fn run(
         return Ok(Staged { links, evicting, ..result });
     }
     links.extend_from_slice(&order.links);
-    let session = Session::open(&repository.options(local.cx)).await.map_err(engine_error)?;
+    let session = Session::open(&repository.options(local.cx)).await?;
     let patch_source = (order.staging == Staging::Difference).then_some(repository);
     let mut download =
         Download { local, survey, session, patch_source, operation: Operation::new(id), result };
@@ -406,7 +406,7 @@ impl Download<'_> {
             }
             self.operation.spared.extend(found);
         }
-        let outcome = damage::assess(item, salvaged).map_err(engine_error)?;
+        let outcome = damage::assess(item, salvaged)?;
         self.result.missing.extend(outcome.missing);
         self.result.warnings.extend(outcome.warnings);
         Ok(outcome.is_readable)

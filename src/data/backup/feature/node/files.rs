@@ -9,7 +9,7 @@ use std::time::Duration;
 use http::Method;
 use nix::errno::Errno;
 use serde::{Deserialize, Serialize};
-use stead_feature::calls::json_body;
+use stead_feature::calls::{json_body, within};
 use stead_feature::{decode, fail, respond};
 use stead_http::Body;
 use stead_http::feature_api::FeatureResponse;
@@ -62,9 +62,7 @@ pub(crate) enum Query {
 pub(crate) async fn call(cx: &Backups, node: &Arc<Node>, query: Query) -> NodeApiResult<Body> {
     let path = format!("client/backup/{ROUTE}?node_id={}", node.id);
     let sent = cx.call_node(node, Method::PUT, &path, json_body(&(query, declared(cx, node))));
-    let late =
-        |_| Err(fail(ErrorKind::Unavailable, format!("node {} does not respond", node.name)));
-    tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(sent)).await.unwrap_or_else(late)
+    within(RESPONSE_TIMEOUT, format!("node {} does not respond", node.name), Box::pin(sent)).await?
 }
 
 pub(crate) async fn serve(cx: &Backups, body: &[u8]) -> NodeApiResult<FeatureResponse> {

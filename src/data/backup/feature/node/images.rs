@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use stead_feature::fail;
+use stead_feature::{IntoApi as _, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_image::{Digest, Image, Reference, Store};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::tasks::blocking;
 
-use super::{Local, Repository, engine_error};
+use super::{Local, Repository};
 use crate::error::unless_lost;
 use crate::images::{self, LocalImage, Tag, store_error};
 use crate::{EngineError, Label, Session, Source, manifest};
@@ -39,8 +39,9 @@ pub(super) async fn serve(local: &Local<'_>, request: ImageRequest) -> NodeApiRe
     let optional = local.client.images();
     let store = || optional.ok_or_else(|| fail(ErrorKind::Conflict, "the node has no image store"));
     let get = |id: Digest| {
-        let text = format!("the image {id} was removed; hint: repeat the command");
-        store()?.get(&Reference::Id(id)).ok_or_else(|| fail(ErrorKind::NotFound, text))
+        let text = format!("the image {id} was removed");
+        let hint = "repeat the command";
+        store()?.get(&Reference::Id(id)).ok_or_else(|| Error::not_found(text).hint(hint).into_api())
     };
     Ok(match request {
         ImageRequest::Select(all) => {
@@ -48,8 +49,7 @@ pub(super) async fn serve(local: &Local<'_>, request: ImageRequest) -> NodeApiRe
         }
         ImageRequest::Save { repository, backup_id, ids } => {
             let held = ids.into_iter().map(get).collect::<NodeApiResult<Vec<_>>>()?;
-            let saved = save(local, store()?, &repository, &backup_id, &held).await;
-            json!(saved.map_err(engine_error)?)
+            json!(save(local, store()?, &repository, &backup_id, &held).await?)
         }
         ImageRequest::Find(tag, id) => {
             let named = tag.request().and_then(|it| optional?.find(&it)).map(|it| it.id);
@@ -57,12 +57,12 @@ pub(super) async fn serve(local: &Local<'_>, request: ImageRequest) -> NodeApiRe
         }
         ImageRequest::Fetch { repository, snapshot, id } => {
             let options = repository.options(local.cx);
-            let mut session = Session::open(&options).await.map_err(engine_error)?;
+            let mut session = Session::open(&options).await?;
             let fetched = images::fetch(&mut session, store()?, &snapshot, id).await;
-            json!(unless_lost(fetched).map_err(engine_error)?.is_some())
+            json!(unless_lost(fetched)?.is_some())
         }
         ImageRequest::Name(tag, id) => {
-            tag.set(store()?, get(id)?).await.map_err(|it| engine_error(store_error(&it)))?;
+            tag.set(store()?, get(id)?).await.map_err(|it| store_error(&it))?;
             Value::Null
         }
     })

@@ -7,9 +7,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use stead_feature::fail;
+use stead_feature::{IntoApi as _, fail};
 use stead_http::node_api::NodeApiResult;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::mount_table;
 use stead_sys::tree::{self, Found};
 use stead_trash::{PRIVATE_DIR, disk};
@@ -50,8 +50,8 @@ pub(super) async fn prepare(
     let held = local.client.hold_paths(&operation.id, held).await;
     held.map_err(|reason| fail(ErrorKind::Internal, reason))?;
     if !is_exclusive(local, &path, &aliases).await? {
-        let text = format!("a job has started on {}; hint: stop it", path.display());
-        return Err(fail(ErrorKind::Conflict, text));
+        let text = format!("a job has started on {}", path.display());
+        return Err(Error::conflict(text).hint("stop it").into_api());
     }
     paths::create_private(&dir).map_err(failed(format!("create {}", dir.display())))
 }

@@ -72,7 +72,6 @@ pub(super) use self::trash::maintain as maintain_trash;
 pub(super) use self::upload::shared_disk;
 pub use self::written::WrittenItem;
 use super::Backups;
-use crate::EngineError;
 use crate::local::paths;
 use stead_feature::{decode, fail};
 
@@ -304,12 +303,4 @@ pub(crate) async fn recover(cx: &Arc<Backups>) {
 fn failed(action: impl Into<String>) -> impl FnOnce(std::io::Error) -> NodeApiError {
     let action = action.into();
     move |error| fail(ErrorKind::Internal, format!("failed to {action}: {error}"))
-}
-
-fn engine_error(error: EngineError) -> NodeApiError {
-    let kind = error.kind();
-    match error.hint {
-        Some(hint) => fail(kind, format!("{}; hint: {hint}", error.message)),
-        None => fail(kind, error.message),
-    }
 }

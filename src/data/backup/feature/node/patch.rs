@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use stead_client::volume::local_data::is_slot;
-use stead_feature::fail;
+use stead_feature::{IntoApi as _, fail};
 use stead_http::node_api::NodeApiResult;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::mount_table;
 use stead_sys::tasks::{blocking, cpu_bound};
 use stead_trash::Worth;
 
 use super::destination::{Destination, relative_to};
 use super::journal::{Entry, Operation};
-use super::{Local, Repository, engine_error, failed, in_volume};
+use super::{Local, Repository, failed, in_volume};
 use crate::error::{name_files, unless_lost};
 use crate::local::copier::check_space;
 use crate::local::patch::Patch;
@@ -101,9 +101,8 @@ impl Draft {
             verifies,
             ..Patch::default()
         };
-        let compared = unless_lost(session.compare(&patch, Some(&entry.path), &keep).await);
-        let difference =
-            compared.map_err(engine_error)?.filter(|it| it.unchanged_bytes >= MIN_UNCHANGED_BYTES);
+        let difference = unless_lost(session.compare(&patch, Some(&entry.path), &keep).await)?
+            .filter(|it| it.unchanged_bytes >= MIN_UNCHANGED_BYTES);
         Ok(difference.map(|difference| Self { patch, difference, keep }))
     }
 
@@ -150,14 +149,14 @@ pub(super) async fn complete(local: &Local<'_>, entry: &Entry, tree: &Path) -> N
     let repository = local.repositories.iter().find(|it| it.id == patch.repository);
     let repository =
         repository.ok_or_else(|| unavailable("that backup's target must be set up again"))?;
-    let mut session = Session::open(&repository.options(local.cx)).await.map_err(engine_error)?;
+    let mut session = Session::open(&repository.options(local.cx)).await?;
     let mounts = mount_table::points_under(&entry.path).map_err(failed("read the mount table"))?;
     let keep = [relative_to(&entry.path, mounts.into_iter()), entry.keep.clone()].concat();
     let difference = match session.compare(&patch, Some(&entry.path), &keep).await {
         Err(error) if error.failure == Failure::NotFound => {
             return Err(unavailable("that has expired"));
         }
-        compared => compared.map_err(engine_error)?,
+        compared => compared?,
     };
     if difference.changes.entries.is_empty()
         && difference.changes.dirs.is_subset(&patch.changes.dirs)
@@ -170,13 +169,11 @@ pub(super) async fn complete(local: &Local<'_>, entry: &Entry, tree: &Path) -> N
         local.client.trash().run(move |it| it.make_room_up_to(&dir, bytes, Worth::Snapshot)).await,
     );
     let draft = Draft { patch, difference, keep };
-    let salvaged = draft.download(&mut session, tree, |_, _| {}).await.map_err(engine_error)?;
+    let salvaged = draft.download(&mut session, tree, |_, _| {}).await?;
     if salvaged.damaged_count > 0 {
         let names = name_files(&salvaged.damaged, salvaged.damaged_count);
-        let text = format!(
-            "the backup of {path} has damage in {names}; hint: stop its jobs before the restore"
-        );
-        return Err(fail(ErrorKind::Conflict, text));
+        let text = format!("the backup of {path} has damage in {names}");
+        return Err(Error::conflict(text).hint("stop its jobs before the restore").into_api());
     }
     draft.commit(entry)
 }

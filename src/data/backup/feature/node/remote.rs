@@ -15,10 +15,10 @@ use futures::TryStreamExt as _;
 use http::Method;
 use serde::de::DeserializeOwned;
 use stead_feature::calls::json_body;
-use stead_feature::fail;
+use stead_feature::{IntoApi as _, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{JobKey, Node};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_view::TrashEntry;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _};
 use tokio_util::io::StreamReader;
@@ -84,8 +84,8 @@ pub(crate) async fn images<T: DeserializeOwned>(
         if !error.text.contains("unknown variant") {
             return error;
         }
-        let text = format!("node {} cannot copy images; hint: upgrade its agent", node.name);
-        fail(ErrorKind::Conflict, text)
+        let text = format!("node {} cannot copy images", node.name);
+        Error::conflict(text).hint("upgrade its agent").into_api()
     })
 }
 
@@ -227,8 +227,8 @@ pub async fn commit(
 pub async fn trash(cx: &Backups, node: &Arc<Node>) -> NodeApiResult<Vec<TrashEntry>> {
     call(cx, node, Request::Trash, drop).await.map_err(|error| match error.kind {
         ErrorKind::Invalid | ErrorKind::NotFound => {
-            let text = format!("node {} has no trash; hint: upgrade its agent", node.name);
-            fail(ErrorKind::Conflict, text)
+            let text = format!("node {} has no trash", node.name);
+            Error::conflict(text).hint("upgrade its agent").into_api()
         }
         _ => error,
     })

@@ -10,7 +10,7 @@ use stead_trash::{Worth, disk};
 use super::destination::Destination;
 use super::patch::Draft;
 use super::survey::Survey;
-use super::{Local, Repository, engine_error, failed, stage};
+use super::{Local, Repository, failed, stage};
 use crate::Session;
 use crate::local::paths;
 use crate::local::space::Budget;
@@ -35,7 +35,7 @@ pub(super) async fn check(
     }) {
         return Ok(evicting);
     }
-    let mut session = Session::open(&repository.options(local.cx)).await.map_err(engine_error)?;
+    let mut session = Session::open(&repository.options(local.cx)).await?;
     let (mut budget, mut whole) = (Budget::default(), Vec::new());
     for (it, dir) in downloads {
         if whole.iter().any(|outer| stage::is_nested(&it.entry, outer)) {

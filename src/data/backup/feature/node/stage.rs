@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use stead_feature::fail;
+use stead_feature::{IntoApi as _, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::{
     Capability, HostVolume, MKDIR_PLUGIN, NAMED_PLUGIN, READER_ONLY, WRITER, named_key,
 };
 use stead_model::{Timestamp, named_volume};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::tasks::blocking;
 use stead_sys::{clock, ids, mount_table};
 
@@ -143,10 +143,11 @@ pub(super) fn in_place(survey: &Survey, item: &Item) -> NodeApiResult<(String, E
             plugin => {
                 let text = format!(
                     "failed to restore {}: the volume was deleted, and only the plugin `{plugin}` \
-                     can create it; hint: run `stead volume create` first, or use -beside",
+                     can create it",
                     item.name
                 );
-                return Err(fail(ErrorKind::Conflict, text));
+                let hint = "run `stead volume create` first, or use -beside";
+                return Err(Error::conflict(text).hint(hint).into_api());
             }
         });
     }

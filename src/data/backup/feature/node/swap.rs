@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use stead_client::volume::local_data::is_slot;
-use stead_feature::fail;
+use stead_feature::{IntoApi as _, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::clock;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::tasks::{blocking, cpu_bound};
 
 use super::journal::{self, Entry, Operation, Phase, Step};
@@ -249,8 +249,8 @@ async fn wait_until_unused(local: &Local<'_>, paths: &[PathBuf]) -> NodeApiResul
         if started.elapsed() > IDLE_TIMEOUT {
             let job =
                 user.map_or_else(|| "a job".to_owned(), |it| format!("job {:?}", it.alloc.job_id));
-            let text = format!("failed to replace the data: {job} uses it; hint: stop the job");
-            return Err(fail(ErrorKind::Conflict, text));
+            let text = format!("failed to replace the data: {job} uses it");
+            return Err(Error::conflict(text).hint("stop the job").into_api());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

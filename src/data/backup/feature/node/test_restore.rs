@@ -12,7 +12,7 @@ use stead_sys::quota;
 use super::download::SPACE_INTERVAL;
 use super::journal::{Entry, Operation};
 use super::survey::Survey;
-use super::{Local, Repository, engine_error};
+use super::{Local, Repository};
 use crate::manifest::Item;
 use crate::worker::protocol::ItemPath;
 use crate::{EngineError, Options, Session};
@@ -40,7 +40,7 @@ pub(super) async fn run(
 ) -> NodeApiResult<Vec<Tested>> {
     // The cache could hide damage that a new host would find.
     let options = Options { cache_dir: None, ..repository.options(local.cx) };
-    let mut session = Session::open(&options).await.map_err(engine_error)?;
+    let mut session = Session::open(&options).await?;
     let mut results = Vec::new();
     for item in items {
         let volume = survey.volumes.iter().find(|it| it.item.is_same(item));
@@ -55,7 +55,7 @@ pub(super) async fn run(
             if matches!(tested, Tested::OnlyRead) {
                 // The interruption has ended the worker.
                 session.close().await;
-                session = Session::open(&options).await.map_err(engine_error)?;
+                session = Session::open(&options).await?;
             }
         }
         operation.remove(local).await?;

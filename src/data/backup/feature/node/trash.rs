@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use stead_feature::{fail, now};
+use stead_feature::{IntoApi as _, fail, now};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::Node;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::mount_table;
 use stead_sys::tasks::blocking;
 use stead_trash::{Record, Trash, Worth, disk};
@@ -146,9 +146,8 @@ pub(super) async fn stage(
         let checked = local.client.check_disks(std::slice::from_ref(&entry.path)).await;
         checked.map_err(|cause| fail(ErrorKind::Conflict, cause))?;
         if operation.entries.iter().any(|it| covers(it, &entry) || covers(&entry, it)) {
-            let text =
-                format!("failed to {action}: another entry has the same data; hint: select one");
-            return Err(fail(ErrorKind::Invalid, text));
+            let text = format!("failed to {action}: another entry has the same data");
+            return Err(Error::invalid(text).hint("select one").into_api());
         }
         let attachment = Record::attachment(record.data());
         let patch =
@@ -214,11 +213,10 @@ fn destination(
         }
         None if !is_file => stage::new_volume(survey, &id, &item),
         None => {
-            let text = format!(
-                "failed to put back {}: the node no longer has its volume; hint: copy the file {}",
-                item.name, record.entry.location
-            );
-            Err(fail(ErrorKind::Conflict, text))
+            let text =
+                format!("failed to put back {}: the node no longer has its volume", item.name);
+            let hint = format!("copy the file {}", record.entry.location);
+            Err(Error::conflict(text).hint(hint).into_api())
         }
     }
 }

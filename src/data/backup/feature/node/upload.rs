@@ -12,7 +12,7 @@ use stead_sys::tasks::blocking;
 
 use super::journal::{self, Entry, Operation};
 use super::survey::{self, Survey};
-use super::{BACKUP_ID, Local, Repository, allocations, capture, dump, engine_error, failed, swap};
+use super::{BACKUP_ID, Local, Repository, allocations, capture, dump, failed, swap};
 use crate::local::inventory::{self, Volume};
 use crate::local::uses::Use;
 use crate::manifest::{self, Item, JobRef, Kind, Status};
@@ -27,8 +27,8 @@ pub(super) async fn probe(
     local: &Local<'_>,
     repository: &Repository,
 ) -> NodeApiResult<Vec<String>> {
-    let mut session = Session::open(&repository.options(local.cx)).await.map_err(engine_error)?;
-    session.probe().await.map_err(engine_error)?;
+    let mut session = Session::open(&repository.options(local.cx)).await?;
+    session.probe().await?;
     Ok(Vec::from_iter(shared_disk(local.cx, &repository.target, &local.client.node().name)))
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn backup(
 ) -> NodeApiResult<Vec<Item>> {
     swap::discard_unfinished(local, BACKUP_ID).await;
     let options = repository.options(local.cx);
-    let session = Session::open(&options).await.map_err(engine_error)?;
+    let session = Session::open(&options).await?;
     let awake = Box::pin(dump::wake_jobs(local)).await;
     let mut survey = survey::survey(local, uses).await?;
     survey.exclude_target(repository.target.directory());
@@ -200,12 +200,12 @@ impl Run<'_> {
     ) -> NodeApiResult<(Vec<Result<Captured, String>>, Option<Duration>)> {
         let report = self.local.phase(format!("uploading volume {names}"));
         let begun = self.session.begin_capture(volumes, |it| report(it.done, it.total));
-        let is_readable = begun.await.map_err(engine_error)? > 0;
+        let is_readable = begun.await? > 0;
         let entries: Vec<&Entry> = self.operation.entries.iter().filter(|_| is_readable).collect();
         let pause = capture::stage(self.local, self.survey, &entries, &mut self.session).await?;
-        let results = self.session.finish_capture(|it| report(it.done, it.total)).await;
-        let results = results.map_err(engine_error)?.into_iter();
-        Ok((results.map(|it| it.map_err(|error| engine_error(error).text)).collect(), pause))
+        let results =
+            self.session.finish_capture(|it| report(it.done, it.total)).await?.into_iter();
+        Ok((results.map(|it| it.map_err(|error| NodeApiError::from(error).text)).collect(), pause))
     }
 
     async fn dumps_and_host(&mut self) -> NodeApiResult<()> {
@@ -240,7 +240,7 @@ impl Run<'_> {
                     self.local.phase(format!("uploading {} {}", item.kind.as_str(), item.name));
                 match self.session.save(&label, &source, |it| report(it.done, it.total)).await {
                     Ok(saved) => Ok(saved),
-                    Err(error) => Err(self.tolerate(engine_error(error)).await?),
+                    Err(error) => Err(self.tolerate(error.into()).await?),
                 }
             }
             Err(reason) => Err(reason),

@@ -16,8 +16,9 @@ use stead_sys::clock;
 use zstd::bulk::{Compressor, Decompressor};
 
 use super::chunker::Chunker;
-use super::parallel::{self, lock};
+use super::parallel;
 use crate::error::{EngineError, Failure, Result};
+use crate::lock;
 use crate::repository::cipher::Cipher;
 use crate::repository::index::Index;
 use crate::repository::pack::{Builder, Pack};

@@ -1,16 +1,13 @@
 //! Distributes work over threads.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::thread;
 
 use crate::error::{EngineError, Failure, Result};
+use crate::lock;
 
 /// Enough for a recursion through the deepest directory.
 const STACK_BYTES: usize = 8 << 20;
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Applies `work` to the items, on one thread for each of `states`, and keeps their order. No item
 /// is started after a failure.

@@ -15,10 +15,11 @@ use rustic_core::repofile::BlobType;
 use stead_sys::fs::anonymous_file;
 
 use super::packer::{Lane, Packer};
-use super::parallel::{self, lock};
+use super::parallel;
 use crate::error::Result;
 use crate::local::copier::check_space;
 use crate::local::kernel;
+use crate::lock;
 use crate::repository::cipher::sha256;
 use crate::repository::walk::unreadable;
 

@@ -11,8 +11,9 @@ use rustic_core::repofile::{BlobType, Node, NodeType, Tree};
 
 use super::model::{Chunk, Entry, Inode, Key, Model};
 use super::packer::{self, Lane, Packer, THREADS};
-use super::parallel::{self, lock};
+use super::parallel;
 use crate::error::{Result, unless_lost};
+use crate::lock;
 use crate::repository::attributes::{self, timestamp};
 use crate::repository::cipher::sha256;
 use crate::repository::index::Index;

@@ -23,9 +23,10 @@ use stead_sys::{clock, error};
 use transfer::Response;
 use url::Url;
 
-use super::backend::{self, Entry, IoThread, MAX_FILE_BYTES, Store, StoreResult, found, lock};
+use super::backend::{self, Entry, IoThread, MAX_FILE_BYTES, Store, StoreResult, found};
 use super::location::{BUCKET_HINT, S3Location};
 use super::{Failure, TargetError};
+use crate::lock;
 
 const DEFAULT_REGION: &str = "us-east-1";
 /// Time within which a signed request must begin.

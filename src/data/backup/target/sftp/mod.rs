@@ -16,9 +16,10 @@ use serde::{Deserialize, Serialize};
 use session::Session;
 use stead_sys::clock;
 
-use super::backend::{self, Entry, IoThread, Store, StoreResult, lock};
+use super::backend::{self, Entry, IoThread, Store, StoreResult};
 use super::location::SftpLocation;
 use super::{Failure, TargetError};
+use crate::lock;
 
 /// Time for which a failed connection attempt is the result for all waiting threads.
 const FAILURE_LIFETIME: Duration = Duration::from_millis(200);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use stead_client::fence::needs_lease;
-use stead_feature::{Store, api_error};
+use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::volume_claim::VolumeClaim;
 use stead_model::{
@@ -88,7 +88,7 @@ pub(super) async fn give_up(store: &Store, plan: &Journal) -> NodeApiResult<()> 
         preemption_evals: Vec::new(),
         on_full: Vec::new(),
     };
-    store.0.propose(change).await.map(drop).map_err(|it| api_error(&it))
+    Ok(store.0.propose(change).await.map(drop)?)
 }
 
 /// Returns the version that a job had at `index`, unless it was stopped.
@@ -128,7 +128,7 @@ pub(super) async fn revive(store: &Store, plan: &Journal) -> NodeApiResult<()> {
                 enforce_index: Some(job.job_modify_index),
                 ..RegisterJob::default()
             };
-            store.0.register_job(request).await.map_err(|it| api_error(&it))?;
+            store.0.register_job(request).await?;
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! The journal of a failover. It is a record, so that a snapshot restore does not rewind it.
 
 use serde::{Deserialize, Serialize};
-use stead_feature::{Store, api_error};
+use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Index, JobKey, NodeId};
 use stead_operation::phases::{FailoverPhase, Phase as _};
@@ -76,7 +76,7 @@ impl Entry {
     }
 
     pub(super) async fn save(&self, store: &Store) -> NodeApiResult<()> {
-        store.0.put_record(&self.view.id, self, None).await.map(drop).map_err(|it| api_error(&it))
+        Ok(store.0.put_record(&self.view.id, self, None).await.map(drop)?)
     }
 
     /// Returns the node whose data is outdated once the failover is decided.

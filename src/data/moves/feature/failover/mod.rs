@@ -22,15 +22,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use stead_feature::{Store, fail};
-use stead_http::node_api::NodeApiError;
+use stead_feature::Store;
 use stead_model::{NodeId, NodeStatus};
 use stead_operation::Lease;
 use stead_operation::feature::drive_on;
 use stead_operation::phases::{FailoverPhase, Phase as _};
 use stead_state::records::RECORD_TOPIC;
 use stead_state::{State, Table, Topic};
-use stead_sys::error::ErrorKind;
 
 use self::entry::Entry;
 pub(super) use self::entry::NODE_ID_PREFIX;
@@ -57,10 +55,6 @@ pub(super) async fn lead(cx: &Arc<Moves>, store: &Store) {
     };
     let driven = drive_on(changes, unfinished, |id| run::drive(cx, store, id).boxed());
     tokio::join!(driven, trigger::watch(cx, store).boxed());
-}
-
-fn conflict(text: impl Into<String>) -> NodeApiError {
-    fail(ErrorKind::Conflict, text)
 }
 
 /// Returns whether a node sends heartbeats, as far as the servers have noticed.

@@ -1,21 +1,22 @@
 //! Turns a request into the journal of a failover, without changing anything.
 
-use stead_feature::{Store, fail, now};
+use stead_feature::calls::within;
+use stead_feature::{IntoApi as _, Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{DeploymentStatus, project};
 use stead_operation::phases::FailoverPhase;
 use stead_state::State;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_view::{Failover, Move};
 
 use super::entry::{Entry, Reach};
-use super::{PROBE_TIMEOUT, allocs, conflict};
+use super::{PROBE_TIMEOUT, allocs};
 use crate::feature::journal::{Item, Journal, Step};
 use crate::feature::leader::plan::standby::{Fit, Source};
 use crate::feature::leader::{constraints, plan, users};
 use crate::feature::standby::age;
 use crate::feature::standby::record::Set;
-use crate::feature::{Moves, fence, replica};
+use crate::feature::{Moves, conflict, fence, replica};
 
 /// The reason for a failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,9 +40,8 @@ pub(super) async fn of_copy(
     let Some(node) = set.standby().filter(|node| **node != set.source) else { return Ok(None) };
     let Some(name) = store.0.state().node(node).map(|it| it.name.clone()) else { return Ok(None) };
     let described = replica::Set { cx, store, id: &set.id }.describe(node);
-    let silent = |_| fail(ErrorKind::Unavailable, format!("the standby {name} does not respond"));
-    let copy = tokio::time::timeout(PROBE_TIMEOUT, described).await.map_err(silent)??;
-    let Some(copy) = copy else { return Ok(None) };
+    let silent = format!("the standby {name} does not respond");
+    let Some(copy) = within(PROBE_TIMEOUT, silent, described).await?? else { return Ok(None) };
     let plan = copy.label.as_u64().and_then(|revision| set.plan_of(revision));
     let unknown =
         || fail(ErrorKind::Unavailable, format!("the copy on {name} is not recorded yet"));
@@ -115,9 +115,8 @@ pub(super) fn check_source(store: &Store, plan: &Journal) -> NodeApiResult<()> {
     let has_left = Journal::list(store)?.iter().any(is_switching)
         || allocs::claimed_nodes(store, plan).iter().any(|node| *node != plan.source);
     if has_left {
-        return Err(conflict(format!(
-            "the data is no longer on {from}; hint: see `stead job standby`"
-        )));
+        let text = format!("the data is no longer on {from}");
+        return Err(Error::conflict(text).hint("see `stead job standby`").into_api());
     }
     // The records of a removed node may have been collected with it.
     let mut volumes = plan.items.iter().filter_map(Item::volume);

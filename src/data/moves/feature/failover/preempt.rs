@@ -9,9 +9,9 @@ use stead_operation::Lease;
 use stead_state::State;
 
 use super::entry::Entry;
-use super::{POLL_INTERVAL, conflict, responds};
-use crate::feature::Moves;
+use super::{POLL_INTERVAL, responds};
 use crate::feature::journal::{Journal, Step};
+use crate::feature::{Moves, conflict};
 
 /// Returns whether a move must no longer wait for its source, or return the jobs to it.
 pub(crate) fn has_superseded(state: &State, move_id: &str) -> bool {

@@ -4,7 +4,7 @@
 //! the current data is down, because it may then be the only copy.
 
 use stead_alert::{Alert, Event};
-use stead_feature::{Store, api_error, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_model::trash::{RETENTION_DAYS, names};
@@ -31,7 +31,7 @@ pub(super) async fn mark(store: &Store, entry: &Entry) -> NodeApiResult<()> {
     let volumes =
         entry.plan.items.iter().filter_map(Item::volume).map(|it| it.id.clone()).collect();
     let record = OutdatedVolumes { node, volumes };
-    store.0.put_record(&entry.view.id, &record, None).await.map(drop).map_err(|it| api_error(&it))
+    Ok(store.0.put_record(&entry.view.id, &record, None).await.map(drop)?)
 }
 
 /// Returns the node that has the current data, unless it was removed.
@@ -96,7 +96,7 @@ pub(super) async fn run(run: &mut Run<'_>) -> NodeApiResult<FailoverPhase> {
     }
     match store.0.delete_record::<OutdatedVolumes>(&run.entry.view.id).await {
         Ok(_) | Err(ServerError::NotFound(_)) => {}
-        Err(error) => return Err(api_error(&error)),
+        Err(error) => return Err(error.into()),
     }
     run.update_set(|set| set.outdated.retain(|it| *it != node)).await.map(|()| FailoverPhase::Done)
 }

@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use stead_feature::{Store, api_error, fail};
+use stead_feature::{IntoApi as _, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, JobKey, NodeId};
 use stead_operation::Lease;
 use stead_operation::phases::{FailoverPhase, Phase as _};
 use stead_state::State;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 use stead_view::{Failover, FailoverRequest, Move};
 
 use super::entry::{Entry, NODE_ID_PREFIX, Reach};
 use super::plan::{self, Occasion};
-use super::{conflict, is_up, responds, retire};
-use crate::feature::Moves;
+use super::{is_up, responds, retire};
 use crate::feature::journal::{Journal, Step};
 use crate::feature::leader::users;
 use crate::feature::standby::record::Set;
+use crate::feature::{Moves, conflict};
 
 /// Number of ended failovers that are listed.
 const MAX_ENDED: usize = 20;
@@ -86,11 +86,9 @@ pub(crate) async fn start(
     } else if responds(cx, store, &source).await {
         Occasion::Planned
     } else {
-        let text = format!(
-            "node {from} does not respond, but is not marked down yet; hint: retry, or pass \
-             -from-copy if it is lost"
-        );
-        return Err(fail(ErrorKind::Unavailable, text));
+        let text = format!("node {from} does not respond, but is not marked down yet");
+        let hint = "retry, or pass -from-copy if it is lost";
+        return Err(Error::unavailable(text).hint(hint).into_api());
     };
     let entry = match set.filter(|set| set.standby().is_some_and(|node| is_up(&state, node))) {
         Some(set) => Box::pin(plan::prepare(cx, store, &set, occasion)).await?,
@@ -104,11 +102,12 @@ pub(crate) async fn start(
         return Ok(entry.view);
     }
     if !entry.view.lossless && !request.accept_loss {
-        return Err(conflict(format!(
-            "the failover would lose the writes of up to {} s; hint: run the command again, or set \
-             `AcceptLoss`",
+        let text = format!(
+            "the failover would lose the writes of up to {} s",
             entry.view.lost_millis.div_ceil(1000)
-        )));
+        );
+        let hint = "run the command again, or set `AcceptLoss`";
+        return Err(Error::conflict(text).hint(hint).into_api());
     }
     submit(cx, store, entry).await
 }
@@ -137,10 +136,11 @@ fn select_source(
     let mut nodes = nodes.into_iter();
     match (nodes.next(), nodes.next()) {
         (Some(only), None) => Ok(only),
-        (Some((_, one)), Some((_, other))) => Err(conflict(format!(
-            "job {} has data on several nodes, such as {one} and {other}; hint: select one with -from",
-            job.id
-        ))),
+        (Some((_, one)), Some((_, other))) => {
+            let text =
+                format!("job {} has data on several nodes, such as {one} and {other}", job.id);
+            Err(Error::conflict(text).hint("select one with -from").into_api())
+        }
         (None, _) if from.is_empty() => Err(conflict(format!("job {} is on no node", job.id))),
         (None, _) => Err(conflict(format!("job {} has no data on `{}`", job.id, excerpt(from)))),
     }
@@ -158,10 +158,8 @@ fn without_copy(
         set.as_ref().and_then(|set| Entry::all(state).into_iter().rfind(|it| it.set == set.id));
     let running = latest.filter(|it| it.step.is_active() && it.plan.target == *source);
     if let Some(Entry { view, .. }) = running.filter(|_| is_up(state, source)) {
-        return Err(conflict(format!(
-            "failover {} to {from} is in progress; hint: see `stead operation list`",
-            view.id
-        )));
+        let text = format!("failover {} to {from} is in progress", view.id);
+        return Err(Error::conflict(text).hint("see `stead operation list`").into_api());
     }
     let copy = set.and_then(|set| set.copy).filter(|it| !is_up(state, &it.plan.target));
     let error = copy.map_or_else(
@@ -191,10 +189,8 @@ fn without_copy(
 
 fn check_idle(state: &State, set: &str) -> NodeApiResult<()> {
     let Some(other) = Entry::pending(state, set) else { return Ok(()) };
-    Err(conflict(format!(
-        "failover {} is in progress; hint: see `stead operation list`",
-        other.view.id
-    )))
+    let text = format!("failover {} is in progress", other.view.id);
+    Err(Error::conflict(text).hint("see `stead operation list`").into_api())
 }
 
 /// Stores a new journal for the leader's loop.
@@ -209,7 +205,7 @@ pub(super) async fn submit(cx: &Moves, store: &Store, mut entry: Entry) -> NodeA
             && moves.iter().all(|other| !it.superseded.contains(&other.view.id))
     });
     for old in &ended[..ended.len().saturating_sub(MAX_ENDED - 1)] {
-        store.0.delete_record::<Entry>(&old.view.id).await.map_err(|it| api_error(&it))?;
+        store.0.delete_record::<Entry>(&old.view.id).await?;
     }
     entry.view.id = stead_sys::ids::uuid().chars().take(ID_LENGTH).collect();
     entry.plan.view.id = format!("{NODE_ID_PREFIX}{}", entry.view.id);

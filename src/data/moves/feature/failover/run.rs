@@ -3,31 +3,31 @@
 use futures::FutureExt as _;
 use serde_json::json;
 use stead_alert::{Alert, Event};
-use stead_feature::{Store, api_error, fail};
+use stead_feature::{IntoApi as _, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_operation::feature::jobs::stop_allocs;
 use stead_operation::feature::{Operation, Request};
 use stead_operation::phases::{FailoverPhase, Phase as _};
 use stead_operation::{Cause, Lease};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::tasks::CancellationToken;
 use stead_update::feature::release_images;
 use stead_view::Move;
 
 use super::entry::{Entry, Reach};
-use super::{allocs, conflict, is_up, plan, preempt, responds, retire};
+use super::{allocs, is_up, plan, preempt, responds, retire};
 use crate::feature::leader::claims::{self, Placement};
 use crate::feature::leader::remote::Remote;
 use crate::feature::leader::{images, jobs};
 use crate::feature::protocol::Action;
 use crate::feature::standby::age;
 use crate::feature::standby::record::Set;
-use crate::feature::{Moves, fence, replica};
+use crate::feature::{Moves, conflict, fence, replica};
 
 pub(super) async fn drive(cx: &Moves, store: &Store, id: String) -> NodeApiResult<()> {
     // A new leader may not have applied the last write of the journal yet.
-    store.0.propose(stead_state::Operation::Noop).await.map_err(|it| api_error(&it))?;
+    store.0.propose(stead_state::Operation::Noop).await?;
     let Some(mut entry) = Entry::find(&store.0.state(), &id) else { return Ok(()) };
     let store = &Store(store.0.for_holder(&id));
     if entry.step == FailoverPhase::Waiting {
@@ -136,7 +136,8 @@ impl Run<'_> {
     /// Ends the passes of the set, and fails if its data or its copy is not as planned.
     async fn take_set(&self) -> NodeApiResult<Set> {
         let entry = &self.entry;
-        let changed = || conflict("the standby copy has changed; hint: run the command again");
+        let text = "the standby copy has changed";
+        let changed = || Error::conflict(text).hint("run the command again").into_api();
         let take = |set: &mut Set| {
             let is_free = set.failover.as_ref().is_none_or(|id| *id == entry.view.id);
             set.failover = Some(entry.view.id.clone());
@@ -268,7 +269,7 @@ impl Run<'_> {
         for item in &plan.items {
             let change = claims::relocation(&self.store.0.state(), plan, item, node);
             if let Some(change) = change {
-                self.store.0.propose(change).await.map_err(|error| api_error(&error))?;
+                self.store.0.propose(change).await?;
             }
         }
         Ok(())

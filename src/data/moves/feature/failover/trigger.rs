@@ -17,9 +17,9 @@ use stead_sys::escape::ShellWord;
 
 use super::entry::Entry;
 use super::plan::{self, Occasion};
-use super::{POLL_INTERVAL, conflict, routes};
+use super::{POLL_INTERVAL, routes};
 use crate::feature::standby::record::Set;
-use crate::feature::{Moves, fence};
+use crate::feature::{Moves, conflict, fence};
 
 /// Delay between two attempts for one set.
 const RETRY_DELAY: Duration = Duration::from_secs(5);

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use stead_feature::fail;
+use stead_feature::IntoApi as _;
 use stead_http::node_api::NodeApiResult;
 use stead_operation::feature::Operation as _;
 use stead_operation::feature::jobs::stop_allocs;
 use stead_sys::clock;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::Error;
 use stead_transfer::passes;
 use stead_update::feature::release_images;
 
@@ -115,9 +115,9 @@ async fn finish(run: &mut Run<'_>, total_bytes: u64) -> NodeApiResult<()> {
         target.call::<String>(Action::Verify)
     )?;
     if here != there {
-        let text = "the copy differs from the source; hint: check that no other process writes \
-                    either, and that the destination's file system stores owners and modes";
-        return Err(fail(ErrorKind::Internal, text));
+        let hint = "check that no other process writes either, and that the destination's file \
+                    system stores owners and modes";
+        return Err(Error::internal("the copy differs from the source").hint(hint).into_api());
     }
     run.report("handing the volumes over", 0);
     tokio::try_join!(source.call::<()>(Action::Park(items)), target.call::<()>(Action::Activate))?;

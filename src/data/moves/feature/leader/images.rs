@@ -8,11 +8,11 @@ use serde_json::Value;
 use stead_backup::details::TaskImage;
 use stead_backup::images::Tag;
 use stead_backup::local::uses::owner;
-use stead_feature::{Store, fail};
+use stead_feature::{IntoApi as _, Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_image::{Digest, Reference};
 use stead_model::{AllocId, Allocation, Job, NodeId, Task, TaskGroup, project, update_policy};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::Error;
 use stead_sys::escape::ShellWord;
 use stead_update::feature::{ImageQuery, StoredImage, pull_image};
 use stead_update::spec::{self, ImageName};
@@ -193,11 +193,10 @@ impl Moved<'_> {
             let other: StoredImage = self.run.remote(&node).call(Action::Image(query)).await?;
             if other.is_same(there) && is_same_name(&other.reference, &there.reference) {
                 let (name, to) = (&there.reference, &self.run.journal.view.to);
-                let text = format!(
-                    "another task needs a different image named {name} on {to}; hint: give each \
-                     image its own tag, or run all these tasks with the same image"
-                );
-                return Err(fail(ErrorKind::Conflict, text));
+                let text = format!("another task needs a different image named {name} on {to}");
+                let hint = "give each image its own tag, or run all these tasks with the same \
+                            image";
+                return Err(Error::conflict(text).hint(hint).into_api());
             }
         }
         Ok(())
@@ -248,12 +247,12 @@ impl Moved<'_> {
             return Ok(());
         }
         let (image, to) = (self.image, ShellWord(&self.run.journal.view.to));
-        let text = format!(
-            "{to} has no current build of the image {image}; hint: run `stead compose build \
-             -no-cache -node {to}` in the project's directory, or `stead git deploy -build-on {to}` \
-             for a project from git"
+        let text = format!("{to} has no current build of the image {image}");
+        let hint = format!(
+            "run `stead compose build -no-cache -node {to}` in the project's directory, or `stead \
+             git deploy -build-on {to}` for a project from git"
         );
-        Err(fail(ErrorKind::Conflict, text))
+        Err(Error::conflict(text).hint(hint).into_api())
     }
 
     /// Pulls `writer` on the destination. Returns a pin unless the tag selects it there.
@@ -318,13 +317,14 @@ impl Moved<'_> {
 
     fn refusal(&self, cause: &str) -> NodeApiError {
         let (task, job, to) = (&self.task.name, ShellWord(&self.job.id), &self.run.journal.view.to);
-        let (image, cause) = (self.image, cause.split("; hint").next().unwrap_or(cause));
-        let text = format!(
-            "task {task} of job {job} would not run the image that wrote its data on {to}: {cause}; \
-             hint: run `stead job upgrade {job}` first, add a digest to `image`, or load the same \
-             {image} there with `stead image load`"
+        let text =
+            format!("task {task} of job {job} would not run the image that wrote its data on {to}");
+        let hint = format!(
+            "run `stead job upgrade {job}` first, add a digest to `image`, or load the same {} \
+             there with `stead image load`",
+            self.image
         );
-        fail(ErrorKind::Conflict, text)
+        Error::conflict(cause).context(text).hint(hint).into_api()
     }
 
     fn option(&self, key: &str) -> Option<&Value> {

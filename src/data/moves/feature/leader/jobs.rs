@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_backup::pins;
-use stead_feature::{Context, Store, api_error, fail};
+use stead_feature::{Context, IntoApi as _, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::volume_use::VolumeUse;
 use stead_model::{Allocation, ClientStatus, Index, Job, JobKey, JobStatus, JobType, project};
 use stead_operation::feature::jobs::{Groups, edit};
 use stead_server::{ForceReschedule, ServerError};
 use stead_state::{State, Table, Topic};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::Error;
 
 use super::claims::{self, Placement};
 use super::constraints::{self, Substitution};
@@ -78,7 +78,7 @@ pub(crate) async fn place(
         match futures::future::try_join_all(proposals).await {
             Ok(_) => break,
             Err(ServerError::Conflict(_)) if attempt < CLAIM_ATTEMPTS => {}
-            Err(error) => return Err(api_error(&error)),
+            Err(error) => return Err(error.into()),
         }
     }
     if matches!(placement, Placement::Nowhere | Placement::Source | Placement::Moved) {
@@ -97,7 +97,7 @@ pub(crate) async fn place(
     for key in keys {
         match store.0.evaluate_job(&key, ForceReschedule::Leave).await {
             Ok(_) | Err(ServerError::NotFound(_)) => {}
-            Err(error) => return Err(api_error(&error)),
+            Err(error) => return Err(error.into()),
         }
     }
     Ok(())
@@ -112,8 +112,8 @@ pub(super) fn has_batch_runs(state: &State, journal: &Journal) -> bool {
 
 pub(crate) async fn await_batch_runs(store: &Store, journal: &Journal) -> NodeApiResult<()> {
     let ended = wait(store, BATCH_TIMEOUT, |state| (!has_batch_runs(state, journal)).then_some(()));
-    let text = "a batch job that uses the data did not complete within an hour; hint: stop it";
-    ended.await.ok_or_else(|| fail(ErrorKind::Conflict, text))
+    let text = "a batch job that uses the data did not complete within an hour";
+    ended.await.ok_or_else(|| Error::conflict(text).hint("stop it").into_api())
 }
 
 /// Registers the jobs again that need a pin, or whose constraints name the source. An undo passes
@@ -143,8 +143,7 @@ pub(crate) async fn rewrite(
         let state = store.0.state();
         for old in state.job_versions(&key) {
             if old.stable && constraints::rewrite(old, substitutions).is_some() {
-                let unmarked = store.0.set_job_stability(&key, old.version, false).await;
-                unmarked.map_err(|error| api_error(&error))?;
+                store.0.set_job_stability(&key, old.version, false).await?;
             }
         }
     }
@@ -162,11 +161,8 @@ pub(crate) async fn await_started(store: &Store, journal: &Journal) -> NodeApiRe
         let mut wanted = journal.instances.iter().filter(|instance| instance.should_run);
         wanted.all(|instance| allocs(state, instance).iter().any(is_started)).then_some(())
     });
-    let text = format!(
-        "the jobs did not start on {} within 15 minutes; hint: see `stead job status`",
-        journal.view.to
-    );
-    started.await.ok_or_else(|| fail(ErrorKind::Internal, text))
+    let text = format!("the jobs did not start on {} within 15 minutes", journal.view.to);
+    started.await.ok_or_else(|| Error::internal(text).hint("see `stead job status`").into_api())
 }
 
 /// Waits until the groups of the running instances are healthy.

@@ -4,7 +4,7 @@
 use futures::FutureExt as _;
 use serde::de::DeserializeOwned;
 use stead_backup::images::Tag;
-use stead_feature::calls::{json_body, read_json};
+use stead_feature::calls::json_body;
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_image::Digest;
@@ -20,8 +20,7 @@ pub(crate) async fn call<T: DeserializeOwned>(
     node: Remote<'_>,
     request: Request,
 ) -> NodeApiResult<T> {
-    let body = json_body(&(node.move_id, request));
-    node.watched(async { read_json(node.send("layers", body).await?).await }).await
+    node.put("layers", json_body(&(node.move_id, request))).await
 }
 
 /// Returns the record of an image that can be transferred. It cannot if it was pulled, if the nodes

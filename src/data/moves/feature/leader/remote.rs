@@ -6,12 +6,12 @@ use std::time::Duration;
 use http::Method;
 use serde::de::DeserializeOwned;
 use stead_feature::calls::{json_body, read_json};
-use stead_feature::{Store, fail};
+use stead_feature::{IntoApi as _, Store, fail};
 use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Node, NodeId, NodeStatus};
 use stead_state::{Table, Topic};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 
 use crate::feature::Moves;
 use crate::feature::protocol::{Action, Call};
@@ -37,8 +37,16 @@ impl Remote<'_> {
     }
 
     pub(crate) async fn call<T: DeserializeOwned>(self, action: Action) -> NodeApiResult<T> {
-        let body = json_body(&Call { id: self.move_id.to_owned(), action });
-        self.watched(async { read_json(self.send("call", body).await?).await }).await
+        self.put("call", json_body(&Call { id: self.move_id.to_owned(), action })).await
+    }
+
+    /// Sends a watched request, and decodes the response.
+    pub(crate) async fn put<T: DeserializeOwned>(
+        self,
+        route: &str,
+        body: Body,
+    ) -> NodeApiResult<T> {
+        self.watched(async { read_json(self.send(route, body).await?).await }).await
     }
 
     /// Sends a request to `PUT /v1/client/moves/<route>`. The caller wraps it in [`Self::watched`].
@@ -66,10 +74,10 @@ impl Remote<'_> {
             }
         };
         result.map_err(|error| match error.kind {
-            ErrorKind::NotFound => fail(
-                ErrorKind::Conflict,
-                format!("node {name} does not support moves; hint: upgrade its agent"),
-            ),
+            ErrorKind::NotFound => {
+                let text = format!("node {name} does not support moves");
+                Error::conflict(text).hint("upgrade its agent").into_api()
+            }
             kind => fail(kind, format!("node {name}: {}", error.text)),
         })
     }

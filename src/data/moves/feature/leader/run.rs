@@ -7,7 +7,7 @@ use std::time::Instant;
 use futures::FutureExt as _;
 use serde::de::DeserializeOwned;
 use stead_alert::Event;
-use stead_feature::{Store, api_error, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_model::standby::Settings;
@@ -176,7 +176,7 @@ impl Run<'_> {
         for item in &self.journal.items {
             let change = claims::relocation(&self.store.0.state(), &self.journal, item, node);
             if let Some(change) = change.filter(|_| item.volume().is_some_and(|it| has(&it.id))) {
-                self.store.0.propose(change).await.map_err(|error| api_error(&error))?;
+                self.store.0.propose(change).await?;
             }
         }
         Ok(())

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use stead_api::decode::from_value;
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::named_volume::check_name;
@@ -32,6 +33,16 @@ pub(in crate::feature) struct Query {
     volumes: Vec<String>,
     /// All its volumes.
     used: BTreeSet<String>,
+}
+
+/// An entry of a container's `MountPoints`.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Mount {
+    name: String,
+    r#type: String,
+    #[serde(rename = "RW")]
+    is_writable: bool,
 }
 
 /// Returns the directories in which an import works, and the identity of the host.
@@ -74,14 +85,10 @@ fn search(roots: &BTreeSet<PathBuf>, journal: &Value, query: Query) -> Value {
             continue;
         }
         for (_, mount) in container["MountPoints"].as_object().into_iter().flatten() {
-            let is_generated =
-                |name: &str| name.len() == 64 && name.bytes().all(|it| it.is_ascii_hexdigit());
-            if mount["Name"].as_str().is_some_and(is_generated) {
+            let Mount { name, r#type, is_writable } = from_value(mount.clone()).unwrap_or_default();
+            if name.len() == 64 && name.bytes().all(|it| it.is_ascii_hexdigit()) {
                 anonymous.push(service.to_owned());
-            } else if mount["Type"] == "bind"
-                && mount["RW"] == true
-                && container["State"]["Running"] == true
-            {
+            } else if r#type == "bind" && is_writable && container["State"]["Running"] == true {
                 writers.push(service.to_owned());
             }
         }

@@ -10,17 +10,16 @@ use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use stead_backup::images::Tag;
-use stead_feature::fail;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_image::{Digest, Image, ImageError, Incoming, Reference, Store};
-use stead_sys::error::{ErrorKind, chain};
+use stead_sys::error::chain;
 use stead_sys::tasks::blocking;
 use stead_sys::{clock, quota};
 use stead_transfer::message::Control;
 
 use super::inspect::RESERVE_BYTES;
 use super::{Local, internal, worker};
-use crate::feature::Moves;
+use crate::feature::{Moves, conflict};
 
 /// Time after which a transfer ends unless the leader renews it.
 pub(crate) const TTL: Duration = Duration::from_mins(1);
@@ -61,7 +60,7 @@ fn failed(error: &ImageError) -> NodeApiError {
 }
 
 fn interrupted() -> NodeApiError {
-    fail(ErrorKind::Conflict, "the transfer was interrupted")
+    conflict("the transfer was interrupted")
 }
 
 /// Performs a request for the transfer `id`, even if the leader disconnects.

@@ -37,6 +37,7 @@ use self::worker::Worker;
 use super::Moves;
 use super::journal::{Item, Kind};
 use super::protocol::{Action, Call, Found};
+use crate::feature::conflict;
 
 const MAX_ENDED_IDS: usize = 64;
 
@@ -58,7 +59,7 @@ impl Sessions {
 
     pub(super) fn worker(&self, id: &str) -> NodeApiResult<Arc<Worker>> {
         let worker = self.workers().get(id).cloned();
-        worker.ok_or_else(|| fail(ErrorKind::Conflict, "the agent was restarted during the copy"))
+        worker.ok_or_else(|| conflict("the agent was restarted during the copy"))
     }
 }
 
@@ -188,7 +189,7 @@ impl Local<'_> {
     async fn begin(&self) -> NodeApiResult<tokio::sync::MutexGuard<'_, VecDeque<String>>> {
         let ended = self.cx.sessions.ended.lock().await;
         if self.id.is_empty() || ended.iter().any(|id| id == self.id) {
-            return Err(fail(ErrorKind::Conflict, "the move has ended"));
+            return Err(conflict("the move has ended"));
         }
         Ok(ended)
     }

@@ -3,12 +3,11 @@
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use stead_feature::{calls, fail};
+use stead_feature::calls::{self, within};
 use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_sys::clock;
-use stead_sys::error::ErrorKind;
 use stead_transfer::message::Frame;
 use stead_transfer::passes;
 use stead_transfer::standby::{Reply, Summary};
@@ -17,6 +16,7 @@ use stead_update::feature::StoredImage;
 use super::Peer;
 use super::protocol::{Call, Roots, StandbyCopy, Standing};
 use super::roots::Root;
+use crate::feature::conflict;
 use crate::feature::journal::Item;
 use crate::feature::leader::images::Build;
 use crate::feature::node::internal;
@@ -84,12 +84,12 @@ pub(super) async fn run(
         (pass.check)()?;
         break (instant, relay.drain().await?, pause);
     };
-    if let Some(conflict) = summary.conflict {
-        return Err(fail(ErrorKind::Conflict, conflict));
+    if let Some(reason) = summary.conflict {
+        return Err(conflict(reason));
     }
     let roots: Roots = source.call(Call::Confirm).await?;
     if !roots.values().map(Root::generation).eq(initial.values().map(Root::generation)) {
-        return Err(fail(ErrorKind::Conflict, "a volume was replaced during the pass"));
+        return Err(conflict("a volume was replaced during the pass"));
     }
     Box::pin(check_builds(source, pass.builds)).await?;
     (pass.check)()?;
@@ -119,7 +119,7 @@ async fn check_builds(source: Peer<'_>, builds: &[Build]) -> NodeApiResult<()> {
         let now: StoredImage = source.remote.call(Action::Image(query.clone())).await?;
         if now.id != Some(id.to_string()) {
             let text = format!("the image {} changed during the pass", tag.reference);
-            return Err(fail(ErrorKind::Conflict, text));
+            return Err(conflict(text));
         }
     }
     Ok(())
@@ -181,11 +181,8 @@ impl Peer<'_> {
 
     async fn exchange(self, query: String, body: Body) -> NodeApiResult<bytes::Bytes> {
         let request = async { calls::read(self.send(&query, body).await?).await };
-        let limited = async {
-            tokio::time::timeout(BATCH_TIMEOUT, request).await.unwrap_or_else(|_| {
-                Err(fail(ErrorKind::Unavailable, "the copy has made no progress for 2 minutes"))
-            })
-        };
+        let late = "the copy has made no progress for 2 minutes";
+        let limited = async { within(BATCH_TIMEOUT, late, request).await? };
         Box::pin(self.remote.watched(limited)).await
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use stead_feature::Store;
-use stead_feature::calls::{json_body, read_json};
+use stead_feature::calls::json_body;
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_sys::clock;
@@ -53,8 +53,7 @@ impl Stamp {
 
     /// Reads the clocks of a node.
     pub(super) async fn of(cx: &Moves, store: &Store, node: &NodeId) -> NodeApiResult<Self> {
-        let remote = Remote { cx, store, node, move_id: "" };
-        remote.watched(async { read_json(remote.send("clock", json_body(&())).await?).await }).await
+        Remote { cx, store, node, move_id: "" }.put("clock", json_body(&())).await
     }
 
     pub(super) fn plus(mut self, time: Duration) -> Self {

@@ -12,9 +12,9 @@ use stead_sys::error::ErrorKind;
 use super::duty;
 use super::record::Set;
 use super::refresh::promptly;
-use crate::feature::Moves;
 use crate::feature::leader::plan::find_node;
 use crate::feature::leader::plan::standby::{Fit, Source};
+use crate::feature::{Moves, conflict};
 
 /// Number of failed passes after which the other nodes get their turn.
 const MAX_FAILURES: u32 = 3;
@@ -116,7 +116,7 @@ pub(super) async fn choose(
     if reasons.is_empty() {
         reasons.push("no other node is ready; hint: see `stead node status`".to_owned());
     }
-    Err(fail(ErrorKind::Conflict, reasons.join("; ")))
+    Err(conflict(reasons.join("; ")))
 }
 
 pub(super) fn is_deploying(state: &State, set: &Set) -> bool {

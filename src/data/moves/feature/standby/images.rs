@@ -1,7 +1,7 @@
 //! Keeps the images of a set on its standby, so that a failover needs no registry.
 
 use stead_backup::images::Tag;
-use stead_feature::calls::{json_body, read_json};
+use stead_feature::calls::json_body;
 use stead_feature::{Store, decode};
 use stead_http::node_api::NodeApiResult;
 use stead_model::Task;
@@ -76,8 +76,7 @@ fn names_in_jobs(state: &State) -> Vec<Tag> {
 
 /// Replaces the images that a node keeps for one purpose of a set.
 async fn keep(node: Remote<'_>, purpose: &str, images: &[ImageQuery]) -> NodeApiResult<()> {
-    let body = json_body(&(format!("{}/{purpose}", node.move_id), images));
-    node.watched(async { read_json(node.send("images", body).await?).await }).await
+    node.put("images", json_body(&(format!("{}/{purpose}", node.move_id), images))).await
 }
 
 /// Serves [`keep`].

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use stead_feature::{Store, api_error, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_image::Digest;
 use stead_model::standby::{self, Settings};
@@ -129,7 +129,7 @@ impl Set {
             match store.0.put_record(id, &row.value, Some(row.modify_index)).await {
                 Ok(_) => return Ok(row.value),
                 Err(ServerError::Conflict(_)) => {}
-                Err(error) => return Err(api_error(&error)),
+                Err(error) => return Err(error.into()),
             }
         }
         Err(fail(ErrorKind::Unavailable, format!("standby copy {id} keeps changing")))

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use serde_json::json;
-use stead_feature::{Store, fail};
+use stead_feature::Store;
+use stead_feature::calls::within;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::{Index, JobKey};
 use stead_state::State;
 use stead_sys::clock;
-use stead_sys::error::ErrorKind;
 
 use super::age::{Stamp, Taken};
 use super::choice::{self, Failures};
@@ -23,7 +23,7 @@ use crate::feature::leader::images::Build;
 use crate::feature::leader::jobs;
 use crate::feature::leader::plan::standby::{Fit, Source};
 use crate::feature::leader::remote::Remote;
-use crate::feature::{Moves, replica};
+use crate::feature::{Moves, conflict, replica};
 
 /// Timeout of the requests that copy nothing.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
@@ -33,14 +33,11 @@ pub(super) async fn promptly<T>(
     name: &str,
     work: impl Future<Output = NodeApiResult<T>>,
 ) -> NodeApiResult<T> {
-    let result = tokio::time::timeout(REQUEST_TIMEOUT, work).await;
-    result.unwrap_or_else(|_| {
-        Err(fail(ErrorKind::Unavailable, format!("node {name} does not respond")))
-    })
+    within(REQUEST_TIMEOUT, format!("node {name} does not respond"), work).await?
 }
 
 fn changed() -> NodeApiError {
-    fail(ErrorKind::Conflict, "the jobs changed during the pass")
+    conflict("the jobs changed during the pass")
 }
 
 /// Changes the record, unless a failover or an operator has taken it over since `set` was read.

@@ -1,10 +1,10 @@
 //! Moves copies that are no longer needed to the trash.
 
-use stead_feature::{Store, api_error, fail};
+use stead_feature::{IntoApi as _, Store};
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_state::State;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::Error;
 use stead_sys::text::excerpt;
 use stead_view::Standby;
 
@@ -14,7 +14,7 @@ use super::{duty, images, status};
 use crate::feature::journal::Item;
 use crate::feature::leader::remote::Remote;
 use crate::feature::protocol::{Action, Found};
-use crate::feature::{Moves, replica};
+use crate::feature::{Moves, conflict, replica};
 
 async fn mark(store: &Store, set: &Set) -> NodeApiResult<()> {
     edit(store, set, |it| (it.is_retired, it.copy, it.next) = (true, None, None)).await.map(drop)
@@ -51,7 +51,7 @@ pub(super) async fn check_redundant(cx: &Moves, store: &Store, set: &Set) -> Nod
              job standby -discard {}`",
             set.id
         );
-        fail(ErrorKind::Conflict, text)
+        conflict(text)
     };
     if !duty::is_up(&state, &set.source) {
         return Err(kept(format!("node {node} is down")));
@@ -73,11 +73,11 @@ pub(super) async fn check_redundant(cx: &Moves, store: &Store, set: &Set) -> Nod
 /// Retires a set at an operator's request. Jobs that still request a copy get a new set.
 pub(crate) async fn discard(cx: &Moves, store: &Store, id: &str) -> NodeApiResult<Standby> {
     let set = Set::find(&store.0.state(), id).filter(|set| !set.is_retired).ok_or_else(|| {
-        let hint = "hint: `stead job standby` lists the copies";
-        fail(ErrorKind::NotFound, format!("no standby copy has the ID `{}`; {hint}", excerpt(id)))
+        let text = format!("no standby copy has the ID `{}`", excerpt(id));
+        Error::not_found(text).hint("`stead job standby` lists the copies").into_api()
     })?;
     if let Some(failover) = &set.failover {
-        return Err(fail(ErrorKind::Conflict, format!("failover {failover} is using the copy")));
+        return Err(conflict(format!("failover {failover} is using the copy")));
     }
     let view = status::view(cx, store, &set).await;
     mark(store, &set).await.map(|()| view)
@@ -109,7 +109,7 @@ pub(super) async fn clear_holders(cx: &Moves, store: &Store, set: &Set) -> NodeA
             edit(store, set, |it| it.holders.retain(|other| other != node)).await?.holders.len();
     }
     if set.is_retired && remaining == 0 && set.outdated.is_empty() {
-        store.0.delete_record::<Set>(&set.id).await.map_err(|error| api_error(&error))?;
+        store.0.delete_record::<Set>(&set.id).await?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use stead_feature::{Context, Store, api_error, fail};
+use stead_feature::{Context, IntoApi as _, Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobSubmission;
 use stead_model::{
@@ -15,7 +15,7 @@ use stead_model::{
 use stead_server::RegisterJob;
 use stead_state::{State, Table, Topic};
 use stead_sys::clock;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 
 use crate::health::{Observer, Verdict, View};
 
@@ -51,11 +51,10 @@ impl Groups {
             return Ok(());
         };
         let text = format!(
-            "stopping job {:?} would discard the ephemeral disk of group {:?}; hint: move its data \
-             to a volume, or {hint}",
+            "stopping job {:?} would discard the ephemeral disk of group {:?}",
             self.job.id, group.name
         );
-        Err(fail(ErrorKind::Conflict, text))
+        Err(Error::conflict(text).hint(format!("move its data to a volume, or {hint}")).into_api())
     }
 
     /// Waits until the tasks have exited, after the job was stopped or the groups were scaled to 0.
@@ -217,7 +216,7 @@ pub async fn edit(
             ..RegisterJob::default()
         }
     };
-    store.0.register_job(request).await.map(drop).map_err(|it| api_error(&it))
+    Ok(store.0.register_job(request).await.map(drop)?)
 }
 
 /// Stops the allocations that `select` returns, and waits until it returns none.
@@ -240,7 +239,7 @@ pub async fn stop_allocs(
             return Ok(());
         }
         let requests: Vec<_> = ids.iter().map(|id| store.0.stop_alloc(id, false)).collect();
-        futures::future::try_join_all(requests).await.map_err(|error| api_error(&error))?;
+        futures::future::try_join_all(requests).await?;
     }
 }
 

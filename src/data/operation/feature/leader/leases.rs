@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use stead_feature::{Store, api_error, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_state::records::RECORD_TOPIC;
 use stead_sys::error::ErrorKind;
@@ -111,7 +111,7 @@ impl Engine {
         for key in &lease.jobs {
             self.alerts.unmute_job(&key.namespace, &key.id).await;
         }
-        store.0.release_lease(id).await.map_err(|it| api_error(&it))
+        Ok(store.0.release_lease(id).await?)
     }
 }
 
@@ -123,5 +123,5 @@ pub(super) async fn mark(store: &Store, id: &str, is_stuck: bool) -> NodeApiResu
 }
 
 async fn put(store: &Store, lease: &Lease) -> NodeApiResult<()> {
-    store.0.put_record(&lease.id, lease, None).await.map(drop).map_err(|it| api_error(&it))
+    Ok(store.0.put_record(&lease.id, lease, None).await.map(drop)?)
 }

@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
-use stead_feature::{Store, api_error};
+use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_state::watch::WatchGuard;
 
@@ -25,7 +25,7 @@ pub async fn load<T: DeserializeOwned>(store: &Store, path: &str) -> NodeApiResu
     if !store.contains(path) {
         return Ok(None);
     }
-    store.0.propose(stead_state::Operation::Noop).await.map_err(|it| api_error(&it))?;
+    store.0.propose(stead_state::Operation::Noop).await?;
     store.get(path)
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use stead_alert::{Alert, Event, job_subject};
 use stead_backup::trashed;
-use stead_feature::{Store, api_error};
+use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Nanos, Node, Timestamp};
 use stead_operation::feature::jobs;
@@ -35,8 +35,7 @@ pub(super) async fn resume(store: &Store, update: &Update) -> NodeApiResult<()> 
     let Some(job) = store.0.state().job(&groups.job).cloned() else { return Ok(()) };
     let is_abandoned = journal.keeps_snapshot && journal.run.status == UpdateRun::FAILED;
     if is_abandoned {
-        let stopped = store.0.deregister_job(&groups.job, DeregisterJob::default()).await;
-        stopped.map_err(|it| api_error(&it))?;
+        store.0.deregister_job(&groups.job, DeregisterJob::default()).await?;
     } else if spec::is_paused(&job) && groups.await_exit(store).await.is_err() {
         tracing::warn!(job = %job.id, "tasks did not exit before the end of an image update");
     }

@@ -7,11 +7,11 @@ use http::Method;
 use stead_compose::record::{Edit, Source, View};
 use stead_compose::stored::retag::{images, retag};
 use stead_feature::calls::{json_body, read_json};
-use stead_feature::{Caller, Store, fail};
+use stead_feature::{Caller, IntoApi as _, Store, fail};
 use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Items, Job, project};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 use stead_view::{ImageStatus, UpdateRun};
 
@@ -143,13 +143,12 @@ fn elsewhere(source: &Source) -> Option<&str> {
 fn edit(view: &View, tags: &BTreeMap<String, String>) -> NodeApiResult<Edit> {
     let old = &view.definition;
     if let Some(place) = elsewhere(&old.source) {
-        let text = format!("the project's Compose file is in {place}; hint: change the tag there");
-        return Err(fail(ErrorKind::Conflict, text));
+        let text = format!("the project's Compose file is in {place}");
+        return Err(Error::conflict(text).hint("change the tag there").into_api());
     }
     let new = retag(&view.summary.name, old, tags).ok_or_else(|| {
-        let text = "the tag cannot be changed in the Compose file without affecting another \
-                    image; hint: write it out in the service's `image`";
-        fail(ErrorKind::Conflict, text)
+        let text = "the tag cannot be changed in the Compose file without affecting another image";
+        Error::conflict(text).hint("write it out in the service's `image`").into_api()
     })?;
     let changed = |mut new: Items, old: &Items| {
         new.0.retain(|key, text| old.0.get(key) != Some(&*text));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use stead_alert::Event;
-use stead_feature::{Store, fail};
+use stead_feature::{IntoApi as _, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, Nanos, project, sleep};
 use stead_operation::feature::jobs::{self, Groups};
@@ -12,7 +12,7 @@ use stead_operation::feature::{Operation, Request, load};
 use stead_operation::phases::Phase as _;
 use stead_operation::{Cause, Lease, LeasedVolume};
 use stead_server::gate::Gate;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::ids;
 use stead_sys::tasks::CancellationToken;
 use stead_view::{ImageChange, ImageStatus, UpdateRun};
@@ -104,9 +104,8 @@ pub(crate) fn journal(job: &Job, statuses: &[ImageStatus]) -> Update {
 /// Fails if an update is in progress.
 pub(crate) fn check_idle(store: &Store) -> NodeApiResult<()> {
     if let Some(Journal { run, .. }) = store.get(JOURNAL)? {
-        let text =
-            format!("image update {:.8} is in progress; hint: see `stead operation list`", run.id);
-        return Err(fail(ErrorKind::Conflict, text));
+        let text = format!("image update {:.8} is in progress", run.id);
+        return Err(Error::conflict(text).hint("see `stead operation list`").into_api());
     }
     Ok(())
 }
@@ -134,11 +133,9 @@ pub(crate) fn check_verifiable(store: &Store, journal: &Journal) -> NodeApiResul
     let Some(ImageChange { task, .. }) = journal.run.changes.iter().find(rests) else {
         return Ok(());
     };
-    let text = format!(
-        "service {task:?} is stopped or paused, so its update cannot be verified; hint: run \
-         `stead compose up` or `stead compose unpause` first"
-    );
-    Err(fail(ErrorKind::Conflict, text))
+    let text = format!("service {task:?} is stopped or paused, so its update cannot be verified");
+    let hint = "run `stead compose up` or `stead compose unpause` first";
+    Err(Error::conflict(text).hint(hint).into_api())
 }
 
 /// Stores a new journal for the leader's loop.

@@ -5,11 +5,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use stead_feature::fail;
+use stead_feature::{IntoApi as _, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, Node, project};
 use stead_state::State;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::file_system::FileSystem;
 use stead_sys::text::excerpt;
 
@@ -98,12 +98,10 @@ pub(super) fn locate(
             if !request.subject.job.is_empty() {
                 continue;
             } else if !request.subject.beside && request.options.to.is_empty() {
-                let text = format!(
-                    "{} was not in use at the time of the backup; hint: select the node that ran \
-                     the job with -node, or confirm this one with -to",
-                    item.label()
-                );
-                return Err(fail(ErrorKind::Conflict, text));
+                let text = format!("{} was not in use at the time of the backup", item.label());
+                let hint = "select the node that ran the job with -node, or confirm this one with \
+                            -to";
+                return Err(Error::conflict(text).hint(hint).into_api());
             }
         }
         let node = match found.iter().find(|outer| item.offset_in(&outer.wanted.item).is_some()) {
@@ -131,11 +129,10 @@ fn resolve_collisions(mut all: Vec<Located>, request: &Request) -> NodeApiResult
             kept.push(next);
         } else if !yields(&next) {
             let text = format!(
-                "the backup has {} from several nodes, whose jobs are now on {}; hint: select one \
-                 with -node",
+                "the backup has {} from several nodes, whose jobs are now on {}",
                 item.name, next.node.name
             );
-            return Err(fail(ErrorKind::Conflict, text));
+            return Err(Error::conflict(text).hint("select one with -node").into_api());
         }
     }
     Ok(kept)
@@ -155,17 +152,15 @@ fn node_for(
         let Some(other) = known.filter(|it| !is_copy && it.id != named.id) else {
             return Ok(named);
         };
-        let text = format!(
-            "{} is on node {}; hint: omit -to, use -beside, or purge that node if it is lost",
-            item.name, other.name
-        );
-        return Err(fail(ErrorKind::Conflict, text));
+        let text = format!("{} is on node {}", item.name, other.name);
+        let hint = "omit -to, use -beside, or purge that node if it is lost";
+        return Err(Error::conflict(text).hint(hint).into_api());
     }
     let alive: Vec<_> = state.nodes().filter(|node| placement::is_alive(node)).collect();
     let any = alive.first().filter(|_| is_copy || alive.len() == 1).map(|node| Arc::clone(node));
     known.filter(|node| !is_copy || placement::is_alive(node)).or(any).ok_or_else(|| {
-        let text = format!("failed to find the node for {}; hint: name it with -to", item.label());
-        fail(ErrorKind::NotFound, text)
+        let text = format!("failed to find the node for {}", item.label());
+        Error::not_found(text).hint("name it with -to").into_api()
     })
 }
 

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use stead_feature::{Store, fail};
+use stead_feature::{IntoApi as _, Store, fail};
 use stead_http::node_api::NodeApiResult;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 
 use super::contents;
@@ -13,7 +13,7 @@ use crate::catalog::Catalog;
 use crate::details::Directory;
 use crate::feature::Backups;
 use crate::feature::leader::records::Settings;
-use crate::feature::leader::repository::{self, engine_error};
+use crate::feature::leader::repository;
 use crate::feature::node::{Piece, Wanted};
 use crate::manifest::Item;
 use crate::request::Request;
@@ -94,18 +94,15 @@ async fn entries(
     let path: PathBuf = Path::new(&item.path).iter().chain(offset).collect();
     match session.list_files(&item.snapshot, &path.to_string_lossy()).await {
         Err(error) if error.failure == Failure::NotFound => not_found(item, offset),
-        listed => listed.map_err(engine_error),
+        listed => Ok(listed?),
     }
 }
 
 fn not_found<T>(item: &Item, offset: &Path) -> NodeApiResult<T> {
-    let text = format!(
-        "the backup of {} has no `{}`; hint: `stead backup ls` lists its files, and -time selects \
-         an earlier backup",
-        item.name,
-        excerpt(&offset.to_string_lossy())
-    );
-    Err(fail(ErrorKind::NotFound, text))
+    let text =
+        format!("the backup of {} has no `{}`", item.name, excerpt(&offset.to_string_lossy()));
+    let hint = "`stead backup ls` lists its files, and -time selects an earlier backup";
+    Err(Error::not_found(text).hint(hint).into_api())
 }
 
 /// Reduces a volume and its mounts to `path`, which starts with the volume's name.
@@ -125,10 +122,10 @@ pub(super) async fn narrow(
         piece.path.push(name);
         if matches!(entry.kind.as_str(), "symlink" | "special") {
             let text = format!(
-                "invalid path `{}`: expected a regular file or a directory; hint: restore its parent",
+                "invalid path `{}`: expected a regular file or a directory",
                 piece.path.display()
             );
-            return Err(fail(ErrorKind::Invalid, text));
+            return Err(Error::invalid(text).hint("restore its parent").into_api());
         }
         (piece.is_file, size) = (entry.kind != "dir", entry.size);
         let FileEntry { uid, gid, mode, .. } = entry;

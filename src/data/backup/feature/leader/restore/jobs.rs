@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use stead_feature::{Store, api_error, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobStatus;
 use stead_model::{Index, Job, JobKey, Node, NodeStatus, Timestamp, container, isolation, project};
@@ -147,8 +147,7 @@ pub(super) fn check_stop(store: &Store, jobs: &[AffectedJob]) -> NodeApiResult<(
 /// Stops the jobs, and waits until their tasks have exited.
 pub(super) async fn stop(store: &Store, jobs: &[AffectedJob]) -> NodeApiResult<()> {
     for AffectedJob { key, .. } in jobs {
-        let stopped = store.0.deregister_job(key, DeregisterJob::default()).await;
-        stopped.map_err(|it| api_error(&it))?;
+        store.0.deregister_job(key, DeregisterJob::default()).await?;
     }
     for AffectedJob { key, .. } in jobs {
         Groups::all(key).await_exit(store).await?;
@@ -166,7 +165,7 @@ pub(super) async fn define(store: &Store, definition: &Definition) -> NodeApiRes
     }
     let job = Job { stop: true, submit_time: Timestamp::NEVER, ..job };
     let request = RegisterJob { job, submission, ..RegisterJob::default() };
-    store.0.register_job(request).await.map(drop).map_err(|it| api_error(&it))
+    Ok(store.0.register_job(request).await.map(drop)?)
 }
 
 /// Starts the jobs, and waits until they are healthy. Only failures after `index` count.
@@ -198,7 +197,7 @@ pub(super) async fn revert(store: &Store, jobs: &[AffectedJob]) -> NodeApiResult
     for AffectedJob { key, version, was_running, .. } in jobs {
         if version.is_none() {
             let purge = DeregisterJob { purge: true, ..DeregisterJob::default() };
-            store.0.deregister_job(key, purge).await.map_err(|it| api_error(&it))?;
+            store.0.deregister_job(key, purge).await?;
         } else if store.0.state().job(key).is_some_and(|job| job.stop) {
             edit(store, key, *version, |job, _| {
                 job.stop = !was_running || project::is_one_off(job);

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use stead_feature::{Store, fail};
+use stead_feature::{IntoApi as _, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobType;
 use stead_model::{Items, Job, Node, VariableKey};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 
 pub(super) use super::contents::is_copied;
 use super::dumps::Load;
@@ -163,10 +163,10 @@ impl Plan {
                 let now = placement::locate(&state, &wanted.item, users);
                 if let Some(now) = now.filter(|now| now.id != node.id) {
                     let text = format!(
-                        "{} has moved to node {} while the restore waited; hint: repeat the command",
+                        "{} has moved to node {} while the restore waited",
                         wanted.item.name, now.name
                     );
-                    return Err(fail(ErrorKind::Conflict, text));
+                    return Err(Error::conflict(text).hint("repeat the command").into_api());
                 }
             }
         }

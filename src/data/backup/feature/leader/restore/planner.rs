@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stead_client::volume::local_data::is_slot;
-use stead_feature::{Store, api_error, fail};
+use stead_feature::{IntoApi as _, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::project::GIT_FILES_SUFFIX;
 use stead_model::{Job, JobKey, Node};
 use stead_state::State;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_view::{RestorePlan, RestoredVolume};
 
 use super::contents::{self, Located, is_copied};
@@ -108,7 +108,7 @@ async fn plan_files<'a>(
             warnings.push(format!("job {} gets the images that wrote the data; {hint}", job.id));
         }
         plan.images = Box::pin(images::plan(cx, job, details, &located, warnings)).await?;
-        store.0.plan_job(Job { stop: true, ..job.clone() }).map_err(|it| api_error(&it))?;
+        store.0.plan_job(Job { stop: true, ..job.clone() })?;
         plan.variables =
             prepare::find_variables(store, job, state.as_ref(), &settings.key, warnings)?;
     }
@@ -131,11 +131,11 @@ fn refuse_commit_files(selected: &Selection<'_>) -> NodeApiResult<()> {
         let project = item.name.strip_suffix(GIT_FILES_SUFFIX);
         if let Some(id) = project.filter(|id| item.jobs.iter().any(|job| job.id == *id)) {
             let text = format!(
-                "volume {} holds the files of commits, and cannot be restored without its project; \
-                 hint: restore the job {id}, or deploy an earlier commit",
+                "volume {} holds the files of commits, and cannot be restored without its project",
                 item.name
             );
-            return Err(fail(ErrorKind::Conflict, text));
+            let hint = format!("restore the job {id}, or deploy an earlier commit");
+            return Err(Error::conflict(text).hint(hint).into_api());
         }
     }
     Ok(())
@@ -253,8 +253,8 @@ async fn check_part(
     // A node without data to restore takes no part in the operation.
     if let Some(link) = part.links.first().filter(|_| locations.iter().all(String::is_empty)) {
         let (path, target, node) = (link.path.display(), link.target.display(), &node.name);
-        let text = format!("{path} on {node} was a symlink to {target}; hint: create it again");
-        return Err(fail(ErrorKind::Conflict, text));
+        let text = format!("{path} on {node} was a symlink to {target}");
+        return Err(Error::conflict(text).hint("create it again").into_api());
     }
     for ((wanted, users), path) in std::mem::take(&mut part.sources).into_iter().zip(locations) {
         if path.is_empty() {
@@ -265,11 +265,9 @@ async fn check_part(
             let is_static = !item.volume_key.is_empty() && item.namespace.is_empty();
             let has_moved = item.node_name != node.name;
             if is_static && has_moved && !node.host_volumes.contains_key(&item.volume_key) {
-                let text = format!(
-                    "node {} has no host volume {}; hint: declare it there, or use -beside",
-                    node.name, item.name
-                );
-                return Err(fail(ErrorKind::Conflict, text));
+                let text = format!("node {} has no host volume {}", node.name, item.name);
+                let hint = "declare it there, or use -beside";
+                return Err(Error::conflict(text).hint(hint).into_api());
             }
             item.host_path = path;
         }
@@ -296,12 +294,10 @@ fn check_users(state: &State, plan: &Plan) -> NodeApiResult<()> {
                 if placement::retarget(&mut Job::clone(job), &origin(None, item), node)
                     || !placement::lost_claims(state, &key, item, node).is_empty()
                 {
-                    let text = format!(
-                        "job {} is tied to the former node of {}; hint: restore it with -job, or \
-                         stop it first",
-                        job.id, item.name
-                    );
-                    return Err(fail(ErrorKind::Conflict, text));
+                    let text =
+                        format!("job {} is tied to the former node of {}", job.id, item.name);
+                    let hint = "restore it with -job, or stop it first";
+                    return Err(Error::conflict(text).hint(hint).into_api());
                 }
             }
         }

@@ -3,7 +3,7 @@
 
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
-use stead_feature::{Store, Variables, api_error, fail};
+use stead_feature::{IntoApi as _, Store, Variables, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::MAINTENANCE_NAMESPACE;
 use stead_model::project::record_prefix;
@@ -13,7 +13,7 @@ use stead_project::restore::{self, Saved};
 use stead_server::PutVariable;
 use stead_state::Operation;
 use stead_state::volume_claims::{VOLUME_CLAIMS_TABLE, volume_claims_key};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 
 use super::saved::SavedState;
 use super::variables;
@@ -31,7 +31,7 @@ fn records(store: &Store) -> Variables<'_> {
 }
 
 fn current(store: &Store, key: &VariableKey) -> NodeApiResult<Option<Items>> {
-    let variable = store.0.variable(&key.namespace, &key.path).map_err(|it| api_error(&it))?;
+    let variable = store.0.variable(&key.namespace, &key.path)?;
     Ok(variable.map(|variable| variable.items))
 }
 
@@ -52,11 +52,10 @@ pub(super) fn find_variables(
     for (key, _) in named.iter().filter(|(_, is_required)| **is_required && !job.stop) {
         if found.iter().all(|(known, _)| known != key) && current(store, key)?.is_none() {
             let text = format!(
-                "job {} cannot start without the variable {key}, which the backup does not \
-                 provide; hint: create it with `stead var put`",
+                "job {} cannot start without the variable {key}, which the backup does not provide",
                 job.id
             );
-            return Err(fail(ErrorKind::Conflict, text));
+            return Err(Error::conflict(text).hint("create it with `stead var put`").into_api());
         }
     }
     for (key, items) in &found {
@@ -116,8 +115,7 @@ pub(super) async fn write_variables(
             }
             // A record without items stands for a variable that did not exist.
             let path = former(job, &format!("variables/{}", key.path));
-            let stored = records(store).create(&path, now.unwrap_or_default().0).await;
-            stored.map_err(|it| api_error(&it))?;
+            records(store).create(&path, now.unwrap_or_default().0).await?;
             put_variable(store, key.clone(), merged).await?;
         }
     }
@@ -133,7 +131,7 @@ async fn put_variable(store: &Store, key: VariableKey, items: Items) -> NodeApiR
         let put = PutVariable { key, items, ..PutVariable::default() };
         store.0.restore_variable(put).await.map(|it| it.is_ok())
     };
-    is_written.map_err(|it| api_error(&it))?.then_some(()).ok_or(locked)
+    is_written?.then_some(()).ok_or(locked)
 }
 
 /// Passes the job's claims on the lost node with the ID `from` to the node `to`.
@@ -159,13 +157,13 @@ pub(super) async fn move_claims(
 async fn put_claims(store: &Store, job: &JobKey, claims: &VolumeClaims) -> NodeApiResult<()> {
     let (table, key) = (VOLUME_CLAIMS_TABLE, volume_claims_key(job));
     let put = Operation::PutRow { table, key, row: json!(claims), check_index: None };
-    store.0.propose(put).await.map(drop).map_err(|it| api_error(&it))
+    Ok(store.0.propose(put).await.map(drop)?)
 }
 
 /// Gives a job its former variables and claims. Can be repeated.
 pub(super) async fn revert(store: &Store, job: &JobKey) -> NodeApiResult<()> {
     let prefix = former(job, "variables/");
-    for (path, items) in records(store).list(&prefix).map_err(|it| api_error(&it))? {
+    for (path, items) in records(store).list(&prefix)? {
         let key = VariableKey::new(job.namespace.to_string(), &path[prefix.len()..]);
         put_variable(store, key, Items(items)).await?;
     }

@@ -1,16 +1,15 @@
 //! Reads the definition of a job, and the cluster's state, as they were at the time of a backup.
 
 use stead_api::snapshot::Snapshot;
-use stead_feature::fail;
+use stead_feature::{IntoApi as _, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::snapshot::SealedKeyring;
 use stead_model::{Items, StoredRow, VariableKey};
 use stead_server::secrets::{KeyEncryptionKey, Keyring};
 use stead_state::{State, Table};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::tasks::{blocking, cpu_bound};
 
-use crate::feature::leader::repository::engine_error;
 use crate::feature::leader::run::Definition;
 use crate::manifest::{JobRef, Kind, Manifest};
 use crate::{Failure, RecoveryKey, Session};
@@ -27,9 +26,8 @@ pub(super) async fn definition(
         fail(ErrorKind::NotFound, text)
     };
     let item = backup.find(Kind::Jobs).ok_or_else(missing)?;
-    let json = session.read(&item.snapshot, &item.path, MAX_FILE_BYTES).await;
-    let all: Vec<Definition> =
-        serde_json::from_slice(&json.map_err(engine_error)?).map_err(|_| missing())?;
+    let json = session.read(&item.snapshot, &item.path, MAX_FILE_BYTES).await?;
+    let all: Vec<Definition> = serde_json::from_slice(&json).map_err(|_| missing())?;
     let found = all.into_iter().find(|it| it.job.namespace == job.namespace && it.job.id == job.id);
     found.ok_or_else(missing)
 }
@@ -50,7 +48,7 @@ impl SavedState {
         match session.read(&item.snapshot, &item.path, MAX_FILE_BYTES).await {
             Ok(bytes) => Ok(blocking(move || Ok(Self::parse(&bytes))).await.unwrap_or_default()),
             Err(error) if matches!(error.failure, Failure::Damaged | Failure::NotFound) => Ok(None),
-            Err(error) => Err(engine_error(error)),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -90,7 +88,8 @@ impl SavedState {
             });
             opened.collect::<Option<Vec<_>>>()
         };
-        let text = "failed to decrypt the job's variables; hint: restore its data with -volume";
-        cpu_bound(decrypt).ok_or_else(|| fail(ErrorKind::Internal, text))
+        let text = "failed to decrypt the job's variables";
+        let hint = "restore its data with -volume";
+        cpu_bound(decrypt).ok_or_else(|| Error::internal(text).hint(hint).into_api())
     }
 }

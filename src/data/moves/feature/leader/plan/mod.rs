@@ -10,18 +10,18 @@ mod target;
 
 use std::sync::Arc;
 
-use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_http::node_api::NodeApiResult;
 use stead_model::Node;
 use stead_state::State;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 use stead_view::MoveRequest;
 
 pub(crate) use self::target::check_placement;
-use crate::feature::Moves;
 use crate::feature::journal::Journal;
-use stead_feature::Store;
+use crate::feature::{Moves, conflict};
 use stead_feature::fail;
+use stead_feature::{IntoApi as _, Store};
 
 /// The use of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,10 +40,6 @@ impl Purpose {
     }
 }
 
-fn conflict(text: impl Into<String>) -> NodeApiError {
-    fail(ErrorKind::Conflict, text)
-}
-
 /// Returns the node with this name or ID prefix, or `None` for an empty word.
 pub(crate) fn find_node(state: &State, word: &str) -> NodeApiResult<Option<Arc<Node>>> {
     if word.is_empty() {
@@ -53,14 +49,12 @@ pub(crate) fn find_node(state: &State, word: &str) -> NodeApiResult<Option<Arc<N
     if found.is_empty() {
         found.extend(state.nodes().filter(|node| node.id.as_str().starts_with(word)));
     }
-    let (word, hint) = (excerpt(word), "hint: `stead node status` lists the nodes and their IDs");
-    match found[..] {
-        [node] => Ok(Some(Arc::clone(node))),
-        [] => {
-            Err(fail(ErrorKind::NotFound, format!("no node has the name or ID `{word}`; {hint}")))
-        }
-        _ => Err(fail(ErrorKind::Invalid, format!("`{word}` matches several nodes; {hint}"))),
-    }
+    let error = match found[..] {
+        [node] => return Ok(Some(Arc::clone(node))),
+        [] => Error::not_found(format!("no node has the name or ID `{}`", excerpt(word))),
+        _ => Error::invalid(format!("`{}` matches several nodes", excerpt(word))),
+    };
+    Err(error.hint("`stead node status` lists the nodes and their IDs").into_api())
 }
 
 /// Returns the move, or `None` if the request names only a node, and that has no data left.
@@ -106,9 +100,8 @@ pub(crate) async fn check_unchanged(
 ) -> NodeApiResult<()> {
     let selected = source::select(cx, store, &journal.request, Purpose::Move).await?;
     if selected.is_none_or(|selected| selected.outline() != journal.outline) {
-        return Err(conflict(
-            "the jobs that use the data have changed; hint: run the command again",
-        ));
+        let text = "the jobs that use the data have changed";
+        return Err(Error::conflict(text).hint("run the command again").into_api());
     }
     check_placement(store, journal)
 }

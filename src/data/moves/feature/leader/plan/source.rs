@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use stead_backup::feature::node::inventory;
-use stead_feature::{Store, fail};
+use stead_feature::{IntoApi as _, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
 use stead_model::{JobKey, JobStatus, Node, NodeId, project};
 use stead_state::State;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 use stead_view::MoveRequest;
 
-use super::{Purpose, conflict, find_node};
-use crate::feature::Moves;
+use super::{Purpose, find_node};
 use crate::feature::journal::{Item, Kind};
 use crate::feature::leader::remote::Remote;
 use crate::feature::leader::selection::{Selection, Survey, User};
 use crate::feature::leader::users::{self, Located};
 use crate::feature::protocol::{Action, Found};
+use crate::feature::{Moves, conflict};
 
 /// Length of the short ID that lists show for a volume.
 const SHORT_ID_LENGTH: usize = 8;
@@ -94,10 +94,11 @@ fn source_node(state: &State, request: &MoveRequest, all: &[Located]) -> NodeApi
     let mut found = nodes.iter().filter_map(|id| state.node(id));
     match (found.next(), found.next()) {
         (Some(node), None) => Ok(Arc::clone(node)),
-        (Some(one), Some(other)) => Err(conflict(format!(
-            "{subject} is on several nodes, such as {} and {}; hint: select one with -from",
-            one.name, other.name
-        ))),
+        (Some(one), Some(other)) => {
+            let text =
+                format!("{subject} is on several nodes, such as {} and {}", one.name, other.name);
+            Err(Error::conflict(text).hint("select one with -from").into_api())
+        }
         (None, _) => {
             let place = from.map_or_else(|| "any node".to_owned(), |node| node.name.clone());
             Err(fail(ErrorKind::NotFound, format!("{subject} was not found on {place}")))

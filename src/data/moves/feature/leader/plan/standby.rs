@@ -9,11 +9,11 @@ use stead_model::{JobKey, Node, NodeId};
 use stead_view::MoveRequest;
 
 use super::source::{self, Selected};
-use super::{Purpose, conflict, target};
-use crate::feature::Moves;
+use super::{Purpose, target};
 use crate::feature::journal::Journal;
 use crate::feature::leader::remote::Remote;
 use crate::feature::protocol::Found;
+use crate::feature::{Moves, conflict};
 
 /// The data that a job has on one node, with all jobs that use it.
 #[derive(Debug)]

@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use http::Method;
 use stead_backup::feature::node::trash;
-use stead_feature::calls::{json_body, read_json};
-use stead_feature::{Store, api_error, fail, now};
+use stead_feature::{IntoApi as _, Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::endpoint::{Endpoint, HOST_LINKS_META, Planned};
 use stead_model::host_volume::plugin_attribute;
@@ -16,18 +14,18 @@ use stead_model::reason::Filter;
 use stead_model::volume_claim::VolumeLocality;
 use stead_model::{AllocMetric, Allocation, ClientStatus, Node, project};
 use stead_state::{Operation, State};
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 use stead_view::{Move, MoveRequest};
 
 use super::source::Selected;
-use super::{Purpose, conflict, read_only, snapshots};
-use crate::feature::Moves;
+use super::{Purpose, read_only, snapshots};
 use crate::feature::journal::{Instance, Item, Journal, Kind, Step};
 use crate::feature::leader::claims::{self, Placement};
 use crate::feature::leader::remote::Remote;
 use crate::feature::leader::selection::{Use, User};
 use crate::feature::leader::{constraints, jobs};
 use crate::feature::protocol::{Action, Data, Found};
+use crate::feature::{Moves, conflict};
 
 /// Maximum number of volumes and host paths in one move.
 const MAX_ITEMS: usize = 64;
@@ -115,13 +113,10 @@ pub(super) async fn check_subnets(
         if endpoints.is_empty() {
             continue;
         }
-        let body = json_body(&Planned {
-            namespace: job.namespace.clone(),
-            job_id: job.id.clone(),
-            endpoints,
-        });
-        let call = remote.cx.call_node(node, Method::PUT, "client/subnets/check", body);
-        let found: Option<String> = remote.watched(async { read_json(call.await?).await }).await?;
+        let planned =
+            Planned { namespace: job.namespace.clone(), job_id: job.id.clone(), endpoints };
+        let call = remote.cx.put_node(node, "client/subnets/check", &planned);
+        let found: Option<String> = remote.watched(call).await?;
         if let Some(reason) = found {
             return Err(conflict(format!("job {} cannot run on {}: {reason}", job.id, node.name)));
         }
@@ -133,15 +128,14 @@ pub(super) async fn check_subnets(
 fn placed(item: &Item, node: &Node) -> NodeApiResult<Item> {
     let (name, node_name) = (&item.name, &node.name);
     let target_path = match &item.kind {
-        Kind::Static => match node.host_volumes.get(name).filter(|info| info.id.is_empty()) {
-            Some(info) => PathBuf::from(&info.path),
-            None => {
-                return Err(conflict(format!(
-                    "node {node_name} has no host volume {name}; hint: add a `host_volume` block \
-                     with an empty directory to its configuration"
-                )));
-            }
-        },
+        Kind::Static => {
+            let Some(info) = node.host_volumes.get(name).filter(|info| info.id.is_empty()) else {
+                let text = format!("node {node_name} has no host volume {name}");
+                let hint = "add a `host_volume` block with an empty directory to its configuration";
+                return Err(Error::conflict(text).hint(hint).into_api());
+            };
+            PathBuf::from(&info.path)
+        }
         Kind::Dynamic(volume)
             if item.has_plugin()
                 && !node.attributes.contains_key(&plugin_attribute(&volume.plugin_id)) =>
@@ -355,7 +349,7 @@ pub(crate) fn check_placement(store: &Store, journal: &Journal) -> NodeApiResult
     let target =
         state.node(&journal.target).ok_or_else(|| conflict(format!("node {to} was removed")))?;
     let results = store.0.simulate(rehearsal(&state, journal, target), &keys);
-    for (key, result) in keys.iter().zip(results.map_err(|error| api_error(&error))?) {
+    for (key, result) in keys.iter().zip(results?) {
         for instance in journal.instances.iter().filter(|it| it.should_run && it.job == *key) {
             let name = format!("{}.{}[{}]", key.id, instance.group, instance.index);
             if result.placed.get(&name) != Some(&journal.target) {

@@ -23,8 +23,8 @@ use stead_sys::text::excerpt;
 
 use self::worker::Worker;
 use super::protocol::{Call, Roots};
-use crate::feature::Moves;
 use crate::feature::journal::Item;
+use crate::feature::{Moves, conflict};
 
 const MAX_ID_BYTES: usize = 64;
 
@@ -114,10 +114,6 @@ enum Request {
     Call(Call),
     Read(u64),
     Write(u64, Bytes),
-}
-
-fn conflict(text: impl Into<String>) -> NodeApiError {
-    fail(ErrorKind::Conflict, text)
 }
 
 fn superseded() -> NodeApiError {

@@ -18,7 +18,8 @@ use stead_trash::Record;
 use stead_view::TrashEntry;
 
 use super::manifest::{Committed, Manifest, Promotion, Step};
-use super::{Local, Session, conflict};
+use super::{Local, Session};
+use crate::feature::conflict;
 use crate::feature::journal::{Item, Kind};
 use crate::feature::node::inspect::{self, Inspector};
 use crate::feature::node::{internal, places};

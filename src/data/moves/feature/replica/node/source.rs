@@ -11,7 +11,8 @@ use stead_sys::tasks::blocking;
 use stead_transfer::standby::Command;
 
 use super::worker::Worker;
-use super::{Local, Session, conflict};
+use super::{Local, Session};
+use crate::feature::conflict;
 use crate::feature::journal::Item;
 use crate::feature::node::inspect::Inspector;
 use crate::feature::node::internal;
