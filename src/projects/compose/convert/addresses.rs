@@ -13,12 +13,8 @@ use crate::project::{Key, Project, Service};
 /// Maximum number of subnets of a network, and of `aux_addresses` of a subnet.
 const MAX_ENTRIES: usize = 32;
 
-fn given(key: Key<'_>) -> Option<String> {
-    key.string().filter(|text| !text.is_empty())
-}
-
 fn parse<T: FromStr>(cx: &mut Context<'_>, key: Key<'_>, example: &str) -> Option<T> {
-    let parsed = given(key)?.parse().ok();
+    let parsed = key.string()?.parse().ok();
     if parsed.is_none() {
         cx.error(&key.location(), "invalid address", &format!("write it like `{example}`"));
     }
@@ -38,15 +34,15 @@ fn subnet(cx: &mut Context<'_>, key: Key<'_>) -> Option<Subnet> {
 
 fn is_lan(project: &Project, network: &str) -> bool {
     matches!(
-        given(project.network_key(network).get("driver")).as_deref(),
+        project.network_key(network).get("driver").string().as_deref(),
         Some("macvlan" | "ipvlan")
     )
 }
 
 fn lan(cx: &mut Context<'_>, key: Key<'_>) -> Option<Lan> {
-    let (driver, options) = (given(key.get("driver"))?, key.get("driver_opts"));
+    let (driver, options) = (key.get("driver").string()?, key.get("driver_opts"));
     let written = options.entry(&format!("{driver}_mode"));
-    let mode = match (driver.as_str(), given(written).as_deref()) {
+    let mode = match (driver.as_str(), written.string().as_deref()) {
         ("macvlan", None | Some("bridge")) => LanMode::Macvlan,
         ("ipvlan", None | Some("l2")) => LanMode::IpvlanL2,
         ("ipvlan", Some("l3")) => LanMode::IpvlanL3,
@@ -56,9 +52,9 @@ fn lan(cx: &mut Context<'_>, key: Key<'_>) -> Option<Lan> {
             return None;
         }
     };
-    let parent = given(options.entry("parent")).filter(|name| name.len() <= 15);
+    let parent = options.entry("parent").string().filter(|name| name.len() <= 15);
     if parent.is_none()
-        || key.get("ipam.config").items().all(|it| given(it.get("subnet")).is_none())
+        || key.get("ipam.config").items().all(|it| it.get("subnet").string().is_none())
     {
         let message = format!("the driver `{driver}` needs a link of the host and its subnet");
         let hint = "set `driver_opts.parent`, such as `eth0`, and `subnet` in `ipam.config`";
@@ -96,7 +92,7 @@ fn mac_key<'a>(service: &'a Service, network: &str) -> Key<'a> {
 
 fn mac(cx: &mut Context<'_>, key: Key<'_>) -> Option<[u8; 6]> {
     let mut fixed = FixedAddresses::default();
-    if fixed.add("mac_address", &given(key)?).is_err() {
+    if fixed.add("mac_address", &key.string()?).is_err() {
         cx.error(&key.location(), "invalid MAC address", "write it like `02:42:ac:11:00:02`");
     }
     fixed.mac
@@ -107,13 +103,13 @@ pub(super) fn bridge_mac(cx: &mut Context<'_>, service: &Service) -> Option<Stri
     let project = cx.project;
     let bridged = service.networks.keys().filter(|key| !is_lan(project, key)).map(String::as_str);
     let bridged = bridged.chain(service.networks.is_empty().then_some(""));
-    let mut keys = bridged.map(|key| mac_key(service, key)).filter(|key| given(*key).is_some());
+    let mut keys = bridged.map(|key| mac_key(service, key)).filter(|key| key.string().is_some());
     let first = keys.next()?;
     for other in keys {
         let hint = "a container has one interface for all its bridge networks";
         cx.warn(&other.location(), "only the first `mac_address` applies", hint);
     }
-    mac(cx, first).and_then(|_| given(first))
+    mac(cx, first).and_then(|_| first.string())
 }
 
 /// Whether the service's default route leads through `network`, if that is a LAN.
@@ -181,7 +177,7 @@ pub(super) fn report(cx: &mut Context<'_>) {
             let message = "without an IPv6 subnet, the services' names have only IPv4 addresses";
             cx.warn(&key.get("enable_ipv6").location(), message, "add one to `ipam.config`");
         }
-        if given(key.get("ipam.driver")).is_some_and(|driver| driver != "default") {
+        if key.get("ipam.driver").string().is_some_and(|driver| driver != "default") {
             cx.warn(
                 &key.get("ipam.driver").location(),
                 "the `ipam` driver is ignored",

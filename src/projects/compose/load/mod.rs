@@ -24,7 +24,7 @@ mod interpolate;
 mod mask;
 mod merge;
 mod mounts;
-mod node;
+pub(crate) mod node;
 mod normalize;
 pub(crate) mod number;
 mod output;

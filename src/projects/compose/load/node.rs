@@ -10,12 +10,12 @@ use crate::{Diagnostic, Location, Text};
 pub(super) const NODE_BYTES: usize = 200;
 pub(super) const MAP_BYTES: usize = 2_400;
 
-pub(super) type Map = BTreeMap<String, Node>;
+pub(crate) type Map = BTreeMap<String, Node>;
 
 /// A value. The parser produces `Null`, `Text`, `Plain`, `List` and `Map`; normalization gives the
 /// scalars their types.
 #[derive(Debug, Clone, Default)]
-pub(super) enum Value {
+pub(crate) enum Value {
     #[default]
     Null,
     Text(Text),
@@ -38,7 +38,7 @@ pub(super) enum Value {
 
 /// The effect of a value on the one that it overrides.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Tag {
+pub(crate) enum Tag {
     #[default]
     Merge,
     Reset,
@@ -46,7 +46,7 @@ pub(super) enum Tag {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Node {
+pub(crate) struct Node {
     /// Position of the value.
     pub location: Location,
     /// Position of the key, or of the value in a list.

@@ -8,7 +8,7 @@ use super::resolve::VARIABLE_VALUE;
 use super::{mounts, output, ports, runtime};
 use crate::project::{
     Condition, Dependency, Extension, FileContent, FileObject, FileReference, Link, Logging,
-    Network, Port, Service, ServiceNetwork, TextMap, Volume, key,
+    Network, Port, Service, ServiceNetwork, TextMap, Volume, compat,
 };
 use crate::{Diagnostic, Location, Project, Text};
 
@@ -95,28 +95,7 @@ fn extensions(node: &Node) -> BTreeMap<String, Extension> {
 
 /// Returns the extensions of `node`, and the tree of the keys that `is_kept` selects.
 fn with_tree(node: &Node, is_kept: fn(&str) -> bool) -> BTreeMap<String, Extension> {
-    let kept = node.entries().filter(|(name, _)| !name.starts_with("x-") && is_kept(name));
-    let value = key::map(kept.map(|(name, child)| (name.clone(), tree(child))));
-    let tree = Extension { location: node.key.clone(), value: key::node(&node.key, value) };
-    extensions(node).into_iter().chain([(key::TREE.to_owned(), tree)]).collect()
-}
-
-fn tree(node: &Node) -> serde_json::Value {
-    let literal = |text: &str| key::text(&Text::literal(text, &node.location));
-    let value = match &node.value {
-        Value::Null => serde_json::Value::Null,
-        Value::Text(text) => key::text(text),
-        Value::Plain(text) => literal(text),
-        Value::Path { path, .. } => literal(&path.to_string_lossy()),
-        Value::Bool(value) => (*value).into(),
-        Value::Int(value) | Value::Bytes(value) => (*value).into(),
-        Value::Float(value) => (*value).into(),
-        Value::Mode(value) => (*value).into(),
-        Value::Duration(value) => u64::try_from(value.as_nanos()).unwrap_or(u64::MAX).into(),
-        Value::List(items) => items.iter().map(tree).collect(),
-        Value::Map(map) => key::map(map.iter().map(|(name, child)| (name.clone(), tree(child)))),
-    };
-    key::node(&node.key, value)
+    extensions(node).into_iter().chain([compat::extension(node, is_kept)]).collect()
 }
 
 /// Records the positions of the keys below `node`.

@@ -4,7 +4,7 @@
 //! [`Key`]. Fields are named after their keys, paths on the host are absolute, and sizes are in
 //! bytes.
 
-pub(crate) mod key;
+pub(crate) mod compat;
 mod mounts;
 mod runtime;
 mod service;
@@ -13,7 +13,7 @@ mod text;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-pub use key::Key;
+pub use compat::Key;
 pub use mounts::{FileContent, FileObject, FileReference, Mount, MountKind, Volume};
 pub use runtime::{
     Deploy, Device, DeviceRequest, HealthTest, Healthcheck, Logging, Resources, Restart,

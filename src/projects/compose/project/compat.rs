@@ -1,7 +1,8 @@
 //! The normalized value of any key, for the keys that have no field in the project's types.
 //!
-//! Those types cannot get new fields, so the tree travels in their `extensions`, under a name that
-//! no file can use. Each node is the array `[file, line, column, value]`.
+//! Those types are released and cannot get new fields, so the loader's tree travels in their
+//! `extensions`, under a name that no file can use. Only this module writes and reads that entry.
+//! Each node is the array `[file, line, column, value]`.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +10,10 @@ use serde_json::{Value as Json, json};
 
 use super::{Extension, Part, Project, Service, Source, Text, TextMap, Variable};
 use crate::Location;
+use crate::load::node::{Node, Value};
 
 /// The entry of `extensions` that holds the tree.
-pub(crate) const TREE: &str = "stead keys";
+const TREE: &str = "stead keys";
 
 /// A value in its long form, with the type that the loader's schema gives it. A key that is not set
 /// has no value, no items and no entries.
@@ -119,18 +121,37 @@ impl<'a> Key<'a> {
     }
 }
 
-/// Encodes a node. A duration is in nanoseconds, and a list is an array of nodes.
-pub(crate) fn node(location: &Location, value: Json) -> Json {
-    Json::Array(vec![(*location.file).into(), location.line.into(), location.column.into(), value])
+/// Converts the keys of `node` that `is_kept` selects to an entry of `extensions`.
+pub(crate) fn extension(node: &Node, is_kept: fn(&str) -> bool) -> (String, Extension) {
+    let value = encode(node, &|name| !name.starts_with("x-") && is_kept(name));
+    (TREE.to_owned(), Extension { location: node.key.clone(), value })
 }
 
-/// Encodes the value of a mapping from its encoded nodes.
-pub(crate) fn map(entries: impl Iterator<Item = (String, Json)>) -> Json {
-    Json::from_iter([("map", entries.collect::<Json>())])
+/// Encodes a node. A duration is in nanoseconds, and a list is an array of nodes.
+fn encode(node: &Node, is_kept: &dyn Fn(&str) -> bool) -> Json {
+    let literal = |value: &str| text(&Text::literal(value, &node.location));
+    let child = |node| encode(node, &|_| true);
+    let value = match &node.value {
+        Value::Null => Json::Null,
+        Value::Text(value) => text(value),
+        Value::Plain(value) => literal(value),
+        Value::Path { path, .. } => literal(&path.to_string_lossy()),
+        Value::Bool(value) => (*value).into(),
+        Value::Int(value) | Value::Bytes(value) => (*value).into(),
+        Value::Float(value) => (*value).into(),
+        Value::Mode(value) => (*value).into(),
+        Value::Duration(value) => u64::try_from(value.as_nanos()).unwrap_or(u64::MAX).into(),
+        Value::List(items) => items.iter().map(child).collect(),
+        Value::Map(map) => {
+            let kept = map.iter().filter(|(name, _)| is_kept(name));
+            Json::from_iter([("map", kept.map(|(name, it)| (name, child(it))).collect::<Json>())])
+        }
+    };
+    Json::Array(vec![(*node.key.file).into(), node.key.line.into(), node.key.column.into(), value])
 }
 
 /// Encodes the value of a string.
-pub(crate) fn text(text: &Text) -> Json {
+fn text(text: &Text) -> Json {
     let part = |part| match part {
         Part::Literal(literal) => json!(literal),
         Part::Variable(Variable { name, source: Source::EnvFile(file) }, value) => {
