@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use stead_model::project::{CPU_LIMIT_META, PULL_POLICY_META};
 
-use super::{Service, block, entries, list, literal, text};
+use super::{Service, block, entries, list, literal, other, text};
 
 /// Task key with the image of the file, if an update or a restore has replaced it.
 const FROM_META: &str = "stead_auto_update_from";
@@ -47,7 +47,7 @@ impl Service<'_, '_> {
         for (key, option) in SAME_KEYS.split(' ').map(|key| (key, key)).chain(RENAMED_KEYS) {
             self.set(key, self.of_config(self.config(option)));
         }
-        self.set("user", literal(text(&self.task["User"])));
+        self.set("user", literal(&self.task.user));
         self.set("pull_policy", (*self.config("force_pull") == true).then_some("always"));
         self.set("pull_policy", (!self.meta(PULL_POLICY_META).is_empty()).then_some("never"));
         for (key, option) in [("sysctls", "sysctl"), ("labels", "labels")] {
@@ -65,30 +65,26 @@ impl Service<'_, '_> {
             let entry = format!("{source}:{target}:{access}");
             self.push("devices", literal(if source.starts_with('/') { &entry } else { source }));
         }
-        for (key, value) in entries(&self.task["Meta"]) {
+        for (key, value) in &self.task.meta {
             if key != FROM_META && EXTENSIONS.iter().any(|start| key.starts_with(start)) {
-                self.keys[format!("x-{}", key.replace('_', "-"))] =
-                    self.interpolated(text(value)).into();
+                self.keys[format!("x-{}", key.replace('_', "-"))] = self.interpolated(value).into();
             }
         }
         self.limits();
     }
 
     fn limits(&mut self) {
-        let task = self.task;
-        let other = |value: &Value, default: u64| value.as_u64().filter(|it| *it != default);
-        let (resources, mib) = (&task["Resources"], |size: u64| format!("{size}m"));
-        self.set("mem_limit", other(&resources["MemoryMaxMB"], 0).map(mib));
-        self.set("mem_reservation", other(&resources["MemoryMB"], 32).map(mib));
+        let (resources, mib) = (&self.task.resources, |size: i64| format!("{size}m"));
+        self.set("mem_limit", other(resources.memory_max_mb, 0).map(mib));
+        self.set("mem_reservation", other(resources.memory_mb, 32).map(mib));
         self.set("cpus", self.meta(CPU_LIMIT_META));
-        let cores =
-            other(&resources["CPU"], 40).map(|mhz| format!("{}.{:03}", mhz / 1000, mhz % 1000));
+        let cores = other(resources.cpu, 40).map(|mhz| format!("{}.{:03}", mhz / 1000, mhz % 1000));
         self.set("deploy.resources.reservations.cpus", cores);
-        let logs = &task["LogConfig"];
-        self.set("logging.driver", (logs["Disabled"] == true).then_some("none"));
-        if logs["MaxFiles"] != 10 || logs["MaxFileSizeMB"] != 10 {
-            self.set("logging.options.max-file", logs["MaxFiles"].to_string());
-            self.set("logging.options.max-size", logs["MaxFileSizeMB"].as_u64().map(mib));
+        let logs = &self.task.log_config;
+        self.set("logging.driver", logs.disabled.then_some("none"));
+        if logs.max_files != 10 || logs.max_file_size_mb != 10 {
+            self.set("logging.options.max-file", logs.max_files.to_string());
+            self.set("logging.options.max-size", other(logs.max_file_size_mb, -1).map(mib));
         }
     }
 }

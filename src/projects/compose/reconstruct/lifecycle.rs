@@ -1,53 +1,60 @@
 //! Reconstructs a service's dependencies, health check, and policies for restarts and updates.
 
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 use stead_model::container::RESTART_META;
 use stead_model::handover::OVERLAP_META;
 use stead_model::project::{COMPLETION_META, DEPENDS_ON_META, HEALTHCHECK_META};
 use stead_model::startup::OPTIONAL_META;
-use stead_model::{Nanos, duration};
+use stead_model::{Nanos, ServiceCheck, TaskGroup, duration};
 
-use super::{Service, list, set, text, words};
+use super::{Service, list, other, set, text, words};
 
-const SECOND: i64 = 1_000_000_000;
+/// The value of [`HEALTHCHECK_META`].
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Timing {
+    /// Set only to disable the check.
+    test: Option<Vec<String>>,
+    interval: Option<Nanos>,
+    timeout: Option<Nanos>,
+    start_period: Option<Nanos>,
+    start_interval: Option<Nanos>,
+    retries: Option<i64>,
+}
 
-/// Formats a number of nanoseconds, unless it is the default.
-fn time(value: &Value, default_seconds: i64) -> Option<String> {
-    value
-        .as_i64()
-        .filter(|it| *it != default_seconds * SECOND)
-        .map(|it| duration::format(Nanos(it)))
+/// Formats a duration, unless it is the default.
+fn time(value: impl Into<Option<Nanos>>, default_seconds: i64) -> Option<String> {
+    value.into().filter(|it| *it != Nanos::from_secs(default_seconds)).map(duration::format)
 }
 
 impl Service<'_, '_> {
     pub(super) fn lifecycle(&mut self) {
-        self.set("stop_signal", self.task["KillSignal"].clone());
-        self.set("stop_grace_period", time(&self.task["KillTimeout"], 10));
+        self.set("stop_signal", self.task.kill_signal.as_str());
+        self.set("stop_grace_period", time(self.task.kill_timeout, 10));
         self.dependencies();
         self.restart();
         self.healthcheck();
-        self.set("deploy.replicas", self.group["Count"].as_u64().filter(|count| *count != 1));
+        self.set("deploy.replicas", other(self.group.count, 1));
         if self.is_owner() {
             self.update();
         }
     }
 
     fn dependencies(&mut self) {
-        let groups = list(&self.job["TaskGroups"]);
         for (name, state) in words(self.meta(DEPENDS_ON_META)).filter_map(|it| it.split_once(':')) {
             let state = state.replace("completed", "completed_successfully");
             let mut entry = json!({ "condition": format!("service_{state}") });
             if words(self.meta(OPTIONAL_META)).any(|it| it == name) {
                 entry["required"] = json!(false);
             }
-            let is_followed = |it: &Value| it["Name"] == name && it["ShutdownDelay"] == 10 * SECOND;
-            set(&mut entry, "restart", groups.iter().any(is_followed));
+            let delay = self.job.group(name).and_then(|group| group.shutdown_delay);
+            set(&mut entry, "restart", delay == Some(Nanos::from_secs(10)));
             self.keys["depends_on"][name] = entry;
         }
-        let (mut tasks, own) =
-            (groups.iter().flat_map(|it| list(&it["Tasks"])), format!("{}:completed", self.name));
-        let is_awaited =
-            tasks.any(|it| words(text(&it["Meta"][DEPENDS_ON_META])).any(|it| it == own));
+        let tasks = self.job.task_groups.iter().flat_map(|group| &group.tasks);
+        let mut all = tasks.filter_map(|it| it.meta.get(DEPENDS_ON_META)).flat_map(|it| words(it));
+        let is_awaited = all.any(|it| it.strip_suffix(":completed") == Some(self.name));
         if self.meta(COMPLETION_META) == "required" && !is_awaited {
             self.set("deploy.mode", "replicated-job");
         }
@@ -55,15 +62,15 @@ impl Service<'_, '_> {
 
     fn restart(&mut self) {
         let (policy, is_endless) =
-            (&self.task["RestartPolicy"], self.meta(COMPLETION_META).is_empty());
-        if policy["Attempts"] == 0 {
+            (&self.task.restart_policy, self.meta(COMPLETION_META).is_empty());
+        if policy.attempts == 0 {
             return;
         }
         let mut long = json!({});
-        set(&mut long, "delay", time(&policy["Delay"], 2));
-        if policy["Mode"] == "fail" {
-            set(&mut long, "max_attempts", policy["Attempts"].clone());
-            set(&mut long, "window", time(&policy["Interval"], 30 * 24 * 3600));
+        set(&mut long, "delay", time(policy.delay, 2));
+        if policy.mode == "fail" {
+            set(&mut long, "max_attempts", policy.attempts);
+            set(&mut long, "window", time(policy.interval, 30 * 24 * 3600));
         }
         if long == json!({}) {
             self.set("restart", if is_endless { "unless-stopped" } else { "on-failure" });
@@ -76,41 +83,35 @@ impl Service<'_, '_> {
 
     fn healthcheck(&mut self) {
         let (group, name) = (self.group, format!("{} health", self.name));
-        let services = list(&group["Services"]).iter().chain(list(&self.task["Services"]));
-        let check = services.flat_map(|it| list(&it["Checks"])).find(|it| it["Name"] == name);
+        let services = group.services.iter().chain(&self.task.services);
+        let check = services.flat_map(|it| &it.checks).find(|it| it.name == name);
         if let Some(check) = check {
-            let words = std::iter::once(&check["Command"]).chain(list(&check["Args"]));
-            let words = words.map(|word| self.interpolated(text(word)));
+            let words = std::iter::once(&check.command).chain(&check.args);
+            let words = words.map(|word| self.interpolated(word));
             let test: Vec<String> = std::iter::once("CMD".to_owned()).chain(words).collect();
             self.set("healthcheck.test", test);
         }
-        let written = serde_json::from_str::<Value>(self.meta(HEALTHCHECK_META)).ok();
+        let written = serde_json::from_str(self.meta(HEALTHCHECK_META)).ok();
         let fields = written.or_else(|| check.map(|it| timing(it, group))).unwrap_or_default();
-        self.set("healthcheck.disable", fields["Test"].is_array());
-        self.set("healthcheck.interval", time(&fields["Interval"], -1));
-        self.set("healthcheck.timeout", time(&fields["Timeout"], -1));
-        self.set("healthcheck.start_period", time(&fields["StartPeriod"], -1));
-        self.set("healthcheck.start_interval", time(&fields["StartInterval"], -1));
-        self.set("healthcheck.retries", fields["Retries"].clone());
+        self.set("healthcheck.disable", fields.test.is_some());
+        self.set("healthcheck.interval", time(fields.interval, -1));
+        self.set("healthcheck.timeout", time(fields.timeout, -1));
+        self.set("healthcheck.start_period", time(fields.start_period, -1));
+        self.set("healthcheck.start_interval", time(fields.start_interval, -1));
+        self.set("healthcheck.retries", fields.retries);
     }
 
     fn update(&mut self) {
-        let group = self.group;
-        let has_checks = std::iter::once(group)
-            .chain(list(&group["Tasks"]))
-            .any(|it| !list(&it["Services"]).is_empty());
-        let update = &group["Update"];
-        self.set(
-            "deploy.update_config.monitor",
-            time(&update["MinHealthyTime"], if has_checks { 1 } else { 3 }),
-        );
-        self.set(
-            "deploy.update_config.parallelism",
-            update["MaxParallel"].as_u64().filter(|it| *it != 1),
-        );
+        let TaskGroup { services, tasks, update, .. } = self.group;
+        let has_checks = !services.is_empty() || tasks.iter().any(|it| !it.services.is_empty());
+        if let Some(update) = update {
+            let monitor = time(update.min_healthy_time, if has_checks { 1 } else { 3 });
+            self.set("deploy.update_config.monitor", monitor);
+            self.set("deploy.update_config.parallelism", other(update.max_parallel, 1));
+        }
         // A service that writes data stops first anyway.
         let writes = list(self.config("volumes")).iter().any(|it| !text(it).contains(":ro"));
-        if group["Meta"][OVERLAP_META] == "false" && !writes {
+        if self.group_meta(OVERLAP_META) == "false" && !writes {
             self.set("deploy.update_config.order", "stop-first");
         }
     }
@@ -118,12 +119,12 @@ impl Service<'_, '_> {
 
 /// Returns the timing of a check in a job of 0.2.0. It has the start period only as a part of the
 /// group's deadline, and only if that exceeds its minimum.
-fn timing(check: &Value, group: &Value) -> Value {
-    let [interval, timeout, retries] = ["Interval", "Timeout", "FailuresBeforeCritical"]
-        .map(|key| check[key].as_i64().unwrap_or(0));
-    let probes = interval.saturating_add(timeout).saturating_mul(retries.saturating_add(1));
-    let deadline =
-        group["Update"]["HealthyDeadline"].as_i64().filter(|it| *it > probes.max(300 * SECOND));
-    let start = deadline.map(|it| it.saturating_sub(probes));
-    json!({ "Interval": interval, "Timeout": timeout, "Retries": retries, "StartPeriod": start })
+fn timing(check: &ServiceCheck, group: &TaskGroup) -> Timing {
+    let ServiceCheck { interval, timeout, failures_before_critical: retries, .. } = *check;
+    let probes = interval.0.saturating_add(timeout.0).saturating_mul(retries.saturating_add(1));
+    let deadline = group.update.as_ref().map_or(0, |it| it.healthy_deadline.0);
+    let is_extended = deadline > probes.max(Nanos::from_secs(300).0);
+    let start_period = is_extended.then(|| Nanos(deadline.saturating_sub(probes)));
+    let (interval, timeout, retries) = (Some(interval), Some(timeout), Some(retries));
+    Timing { interval, timeout, start_period, retries, ..Timing::default() }
 }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use stead_model::container::{FILES_META, UNDERSCORES_META};
 use stead_model::isolation::ISOLATION_META;
-use stead_model::{Items, Job, project};
+use stead_model::{Items, Job, Task, TaskGroup, project};
 use stead_sys::escape::ComposeText;
 
 use crate::convert::{Options, isolation, user_namespace};
@@ -31,15 +31,14 @@ pub fn is_reconstructed(definition: &Definition) -> bool {
 
 /// Returns a definition with all values of the job's `variables`, which are by path.
 pub fn reconstruct(job: &Job, variables: &BTreeMap<String, Items>) -> Definition {
-    let (stored, mut file) = (json!(job), json!({ "services": {} }));
-    let mut definition = outline(job);
-    for group in list(&stored["TaskGroups"]) {
-        for task in list(&group["Tasks"]) {
+    let (mut definition, mut file) = (outline(job), json!({ "services": {} }));
+    for group in &job.task_groups {
+        for task in &group.tasks {
             let mut service = Service {
-                job: &stored,
+                job,
                 group,
                 task,
-                name: text(&task["Name"]),
+                name: &task.name,
                 names: BTreeMap::new(),
                 keys: json!({}),
                 file: &mut file,
@@ -91,9 +90,9 @@ fn outline(job: &Job) -> Definition {
 
 /// A task, and the service that is written for it.
 struct Service<'a, 'out> {
-    job: &'a Value,
-    group: &'a Value,
-    task: &'a Value,
+    job: &'a Job,
+    group: &'a TaskGroup,
+    task: &'a Task,
     name: &'a str,
     /// The name among the project's values of each item of the task's variable.
     names: BTreeMap<String, String>,
@@ -105,16 +104,20 @@ struct Service<'a, 'out> {
 
 impl<'a> Service<'a, '_> {
     fn config(&self, key: &str) -> &'a Value {
-        &self.task["Config"][key]
+        self.task.config.as_ref().and_then(|it| it.get(key)).unwrap_or(&Value::Null)
     }
 
     fn meta(&self, key: &str) -> &'a str {
-        text(&self.task["Meta"][key])
+        self.task.meta.get(key).map_or("", String::as_str)
+    }
+
+    fn group_meta(&self, key: &str) -> &'a str {
+        self.group.meta.get(key).map_or("", String::as_str)
     }
 
     /// Whether the group has the task's name. Other tasks join its network.
     fn is_owner(&self) -> bool {
-        self.group["Name"] == self.name
+        self.group.name == self.name
     }
 
     fn set(&mut self, path: &str, value: impl Into<Value>) {
@@ -130,7 +133,7 @@ impl<'a> Service<'a, '_> {
 
     /// Declares a volume or network, and returns its key.
     fn declare(&mut self, kind: &str, name: &str) -> String {
-        let short = name.strip_prefix(text(&self.job["ID"])).and_then(|it| it.strip_prefix('_'));
+        let short = name.strip_prefix(&self.job.id).and_then(|it| it.strip_prefix('_'));
         let mut key = short.unwrap_or(name).to_owned();
         while self.file[kind].get(&key).is_some_and(|other| other["name"] != name) {
             key.push('_');
@@ -146,6 +149,11 @@ fn set(object: &mut Value, path: &str, value: impl Into<Value>) {
     if ![Value::Null, json!(false), json!(""), json!([]), json!({})].contains(&value) {
         *path.split('.').fold(object, |outer, key| &mut outer[key]) = value;
     }
+}
+
+/// Returns a number that is neither the default nor negative.
+fn other(number: i64, default: i64) -> Option<i64> {
+    (number >= 0 && number != default).then_some(number)
 }
 
 fn text(value: &Value) -> &str {

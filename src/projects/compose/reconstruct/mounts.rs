@@ -32,13 +32,12 @@ impl Service<'_, '_> {
 
     /// Declares a volume, and returns its key. An anonymous one has none.
     fn volume(&mut self, name: &str, target: &str) -> Option<String> {
-        let prefix = format!("{}_{}", text(&self.job["ID"]), self.name);
+        let prefix = format!("{}_{}", self.job.id, self.name);
         if name.starts_with(&derived_name(&prefix, target)) {
             return None;
         }
         let key = self.declare("volumes", name);
-        let is_external =
-            text(&self.group["Meta"][EXTERNAL_VOLUMES_META]).split(' ').any(|it| it == name);
+        let is_external = self.group_meta(EXTERNAL_VOLUMES_META).split(' ').any(|it| it == name);
         set(&mut self.file["volumes"][&key], "external", is_external);
         Some(key)
     }

@@ -4,21 +4,22 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use stead_model::Items;
+use stead_model::task::Template;
 
-use super::{Service, entries, list, literal, set, text};
+use super::{Service, list, literal, set};
 use crate::convert::{SALT_ITEM, variable_prefix};
 
 const REFERENCE: &str = "${secret.env.";
 
 impl Service<'_, '_> {
     pub(super) fn values(&mut self, variables: &BTreeMap<String, Items>) {
-        let mut path = variable_prefix(text(&self.job["ID"])) + text(&self.group["Name"]);
+        let mut path = variable_prefix(&self.job.id) + &self.group.name;
         if !self.is_owner() {
             path.extend(["/", self.name]);
         }
         let mut items = variables.get(&path).cloned().unwrap_or_default().0;
         items.remove(SALT_ITEM);
-        for template in list(&self.task["Templates"]) {
+        for template in &self.task.templates {
             self.file_of(template, &mut items);
         }
         let mut env_file = String::new();
@@ -30,10 +31,10 @@ impl Service<'_, '_> {
             }
             self.names.insert(key.clone(), name);
         }
-        for (key, value) in entries(&self.task["Env"]) {
+        for (key, value) in &self.task.env {
             let is_renamed = self.names.get(key).is_some_and(|name| name != key);
-            if !is_renamed || text(value) != format!("{REFERENCE}{key}}}") {
-                self.keys["environment"][key] = self.interpolated(text(value)).into();
+            if !is_renamed || *value != format!("{REFERENCE}{key}}}") {
+                self.keys["environment"][key] = self.interpolated(value).into();
             }
         }
         if !env_file.is_empty() {
@@ -80,8 +81,8 @@ impl Service<'_, '_> {
     }
 
     /// Adds the secret or config of a template, and takes its content out of `items`.
-    fn file_of(&mut self, template: &Value, items: &mut BTreeMap<String, String>) {
-        let (path, data) = (text(&template["DestPath"]), text(&template["EmbeddedTmpl"]));
+    fn file_of(&mut self, template: &Template, items: &mut BTreeMap<String, String>) {
+        let (path, data) = (template.dest_path.as_str(), template.embedded_tmpl.as_str());
         let mount = list(self.config("mount")).iter().find(|it| it["source"] == path);
         let Some((mount, (_, source))) = mount.zip(path.split_once('_')) else { return };
         let key = data.strip_suffix(" }}{{ end }}").and_then(|it| it.rsplit_once("{{ ."));
@@ -102,10 +103,10 @@ impl Service<'_, '_> {
             None => {}
         }
         let mut entry = json!({ "source": source, "target": self.of_config(&mount["target"]) });
-        for (key, field) in [("uid", "Uid"), ("gid", "Gid")] {
-            set(&mut entry, key, template[field].as_u64().map(|id| id.to_string()));
+        for (key, id) in [("uid", template.uid), ("gid", template.gid)] {
+            set(&mut entry, key, id.filter(|id| *id >= 0).map(|id| id.to_string()));
         }
-        set(&mut entry, "mode", template["Perms"].as_str().filter(|mode| *mode != "0444"));
+        set(&mut entry, "mode", Some(template.perms.as_str()).filter(|mode| *mode != "0444"));
         self.push(kind, entry);
     }
 }
