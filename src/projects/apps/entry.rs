@@ -201,15 +201,14 @@ impl Entry {
         Ok(definition)
     }
 
+    pub(crate) fn is_default(&self, name: &str, value: &str) -> bool {
+        self.header.inputs.iter().any(|it| it.name == name && it.default.as_deref() == Some(value))
+    }
+
     /// Sets the login, and the values that are neither empty nor defaults.
     fn apply_choices(&self, request: &Install, definition: &mut Definition) {
         for (name, value) in &request.values.0 {
-            let is_default = self
-                .header
-                .inputs
-                .iter()
-                .any(|it| it.name == *name && it.default.as_ref() == Some(value));
-            if !value.is_empty() && !is_default {
+            if !value.is_empty() && !self.is_default(name, value) {
                 definition.values.0.insert(name.clone(), value.clone());
             }
         }

@@ -92,3 +92,9 @@ fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
         if c.is_control() { write!(f, "{}", c.escape_default()) } else { write!(f, "{c}") }
     })
 }
+
+/// Turns the hint of an error's text into a clause, for a message that has its own hint.
+pub(crate) fn inline_hint(text: &str) -> String {
+    let (message, hint) = stead_sys::error::split_hint(text);
+    hint.map_or_else(|| message.to_owned(), |hint| format!("{message}; {hint}"))
+}

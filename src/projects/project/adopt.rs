@@ -1,15 +1,13 @@
 //! Gives a record to each project whose job was submitted without one: by 0.2.0, by `job run`, or by
 //! a `compose up` that was interrupted. The job is not changed.
 
-use std::collections::BTreeMap;
-
 use serde_json::json;
-use stead_compose::convert::variable_prefix;
-use stead_compose::deploy::{self, Exposure, Method, Request};
+use stead_api_client::v1;
+use stead_compose::deploy::{self, Exposure, Request};
 use stead_compose::reconstruct::{is_reconstructed, reconstruct};
 use stead_compose::record::{Definition, Edit, Source};
 use stead_compose::stored;
-use stead_feature::{Store, api_error, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::container::CREATE_META;
 use stead_model::project::{PROJECT_META, is_one_off};
@@ -18,7 +16,7 @@ use stead_sys::error::ErrorKind;
 
 use crate::problem::Rejection;
 use crate::session::{Session, is_valid_name};
-use crate::variables::Managed;
+use crate::variables::{self, Managed};
 use crate::{Record, follow, plan};
 
 const MAX_NAMED_DIFFERENCES: usize = 5;
@@ -48,13 +46,8 @@ pub(crate) async fn catch_up(store: &Store, key: &JobKey, index: u64) -> NodeApi
 /// Adds a version that is reconstructed from the stored job.
 pub(crate) async fn append(record: &mut Record) -> NodeApiResult<()> {
     let Some(job) = record.job() else { return Ok(()) };
-    let (state, mut variables) = (record.store.0.state(), BTreeMap::new());
     // Those of `compose convert` may lack the salt.
-    for sealed in state.variables_by_prefix(&job.namespace, &variable_prefix(&job.id)) {
-        let opened = record.store.0.open_variable(&state, sealed).map_err(|it| api_error(&it))?;
-        variables.insert(sealed.metadata.key.path.to_string(), opened.items);
-    }
-    let mut definition = reconstruct(&job, &variables);
+    let mut definition = reconstruct(&job, &variables::read_all(record)?);
     if let Some(entry) = record.current() {
         stored::inherit(&record.definition(entry)?, &mut definition);
     }
@@ -88,14 +81,13 @@ pub(crate) async fn resubmit(session: &Session, record: &Record) -> NodeApiResul
         let key = VariableKey::new(&*record.key.namespace, path.as_str());
         if record.store.0.state().variable(&key).is_none() {
             let body = json!({ "Items": items });
-            session.send(Method::Put, &format!("var/{path}"), &[("cas", "0")], &body).await?;
+            session.send(v1::put_variable(&path).with("cas", "0").body(&body).json()).await?;
         }
     }
     let mut job = Job { stop: false, stable: false, version_tag: None, ..record.load(copy)? };
     job.meta.remove(CREATE_META);
     let body = json!({ "Job": job, "EnforceIndex": true, "JobModifyIndex": 0 });
-    let done = session.send(Method::Put, "jobs", &[], &body).await?;
-    Ok(Some(done["EvalID"].as_str().unwrap_or_default().to_owned()))
+    Ok(Some(session.send(v1::register_job().body(&body)).await?.eval_id))
 }
 
 /// Fails if the `old` file is reconstructed, is still in use, and does not give the stored job. An
@@ -123,7 +115,7 @@ pub(crate) async fn check(
     let mut unchanged = Request { exposure: Exposure::default(), ..request.clone() };
     unchanged.recreate.clear();
     let (loaded, choices) = (stored::load(&session.key.id, old)?, stored::choices(old));
-    let plan = Box::pin(deploy::plan_with(session, &loaded, &unchanged, &choices)).await?;
+    let plan = Box::pin(deploy::plan_with(&session.api(), &loaded, &unchanged, &choices)).await?;
     let found: Vec<String> = plan.differences().into_iter().take(MAX_NAMED_DIFFERENCES).collect();
     if found.is_empty() {
         return Ok(());

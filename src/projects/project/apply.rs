@@ -36,7 +36,7 @@ pub(crate) async fn save(session: &Session, edit: &Edit) -> NodeApiResult<Applie
     plan.change_variables(&mut written);
     let entry = record.stage(&definition, &written, session.caller.name(), &note).await?;
     follow::begin(&mut record, Some(entry.clone()), &written).await?;
-    let eval_id = match Box::pin(plan.apply(session)).await {
+    let eval_id = match Box::pin(plan.apply(&session.api())).await {
         Ok(result) => record.commit(entry).await.map(|_| result.eval_id)?,
         Err(deploy::Error::Failed(ApiError { status: None, message, .. })) => {
             if !follow::resolve(&mut record).await? {

@@ -6,15 +6,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
-use stead_compose::deploy::Method;
+use serde_json::json;
+use stead_api_client::v1;
 use stead_compose::record::{Applied, Edit};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::container::{self, Action, Container, Control, State};
 use stead_model::{Job, project};
 use stead_sys::error::ErrorKind;
-use stead_view::JobVersions;
 
 use crate::adopt;
 use crate::apply::{self, applied};
@@ -31,9 +30,7 @@ pub(crate) async fn stop(session: &Session) -> NodeApiResult<Applied> {
     if record.job().is_none_or(|job| job.stop) {
         return Ok(applied(&record, ""));
     }
-    let path = format!("job/{}", session.key.id);
-    let done = session.send(Method::Delete, &path, &[], &Value::Null).await?;
-    Ok(applied(&record, done["EvalID"].as_str().unwrap_or_default()))
+    Ok(applied(&record, &session.send(v1::stop_job(&session.key.id)).await?.eval_id))
 }
 
 /// Runs the job as it was stopped. Derives it again only if it was purged.
@@ -53,27 +50,21 @@ pub(crate) async fn start(session: &Session) -> NodeApiResult<Applied> {
     };
     if !job.stop && !containers(session, &job).iter().any(Container::needs_start) {
         if containers(session, &job).iter().any(|it| it.state == State::Sleeping) {
-            let query = [("job", job.id.as_str())];
-            session.send(Method::Put, "ingress/wake", &query, &json!({})).await?;
+            session.send(v1::wake().with("job", &job.id).body(&json!({}))).await?;
         }
         return Ok(applied(&record, ""));
     }
-    let path = format!("job/{}", job.id);
-    let history = session.send(Method::Get, &format!("{path}/versions"), &[], &Value::Null).await?;
-    let history: JobVersions = stead_api::decode::from_value(history)
-        .map_err(|error| fail(ErrorKind::Internal, format!("invalid response: {error}")))?;
+    let history = session.send(v1::job_versions(&job.id)).await?;
     let version = history.version_to_resume();
     // A change after the stop, such as a restore, may have replaced an image on purpose.
     let resumes = version.is_some_and(|it| it.unsigned_abs() + 1 == job.version).to_string();
-    let (path, body) = match version {
-        Some(version) => (
-            format!("{path}/revert"),
-            json!({ "JobVersion": version, "EnforcePriorVersion": job.version, "Start": true }),
+    let call = match version {
+        Some(version) => v1::revert_job(&job.id).body(
+            &json!({ "JobVersion": version, "EnforcePriorVersion": job.version, "Start": true }),
         ),
-        None => (path, history.start_request(None)),
+        None => v1::update_job(&job.id).body(&history.start_request(None)),
     };
-    let done = session.send(Method::Put, &path, &[("resume", &resumes)], &body).await?;
-    Ok(applied(&record, done["EvalID"].as_str().unwrap_or_default()))
+    Ok(applied(&record, &session.send(call.with("resume", &resumes)).await?.eval_id))
 }
 
 /// Restarts the containers, each after those that it depends on.
@@ -94,9 +85,8 @@ pub(crate) async fn restart(session: &Session) -> NodeApiResult<Applied> {
             open.iter().all(|other| !needed.contains(other.group.as_str()))
         });
         let Container { alloc_id, service, .. } = open.remove(ready.unwrap_or(0));
-        let path = format!("client/allocation/{alloc_id}/container");
-        let body = json!(Control::new(&service, Action::Restart));
-        session.send(Method::Put, &path, &[], &body).await.map_err(|error| {
+        let call = v1::control_container(&alloc_id).body(&Control::new(&service, Action::Restart));
+        session.send(call).await.map_err(|error| {
             fail(error.kind, format!("failed to restart `{service}`: {}", error.text))
         })?;
     }

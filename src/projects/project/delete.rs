@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-use stead_compose::deploy::Method;
+use serde_json::json;
+use stead_api_client::v1;
 use stead_compose::record::{Applied, Problem};
 use stead_feature::{api_error, fail, now};
 use stead_http::node_api::NodeApiResult;
@@ -97,9 +97,7 @@ fn jobs(record: &Record) -> Vec<JobKey> {
 
 /// Stops a job, waits until its tasks have released their volumes, and purges it.
 async fn purge(session: &Session, key: &JobKey) -> NodeApiResult<()> {
-    let id: String = form_urlencoded::byte_serialize(key.id.as_bytes()).collect();
-    let path = format!("job/{id}");
-    session.send(Method::Delete, &path, &[("no_shutdown_delay", "true")], &Value::Null).await?;
+    session.send(v1::stop_job(&key.id).with("no_shutdown_delay", "true")).await?;
     let topics = [Topic::OfJob(Table::Allocs, key.clone())];
     let exited =
         |state: &State| state.allocs_by_job(key).all(|it| it.is_client_terminal()).then_some(());
@@ -107,7 +105,7 @@ async fn purge(session: &Session, key: &JobKey) -> NodeApiResult<()> {
         let text = "the services are still stopping, so nothing was deleted; hint: try again later";
         return Err(fail(ErrorKind::Unavailable, text));
     }
-    session.send(Method::Delete, &path, &[("purge", "true")], &Value::Null).await.map(drop)
+    session.send(v1::stop_job(&key.id).with("purge", "true")).await.map(drop)
 }
 
 /// Moves a volume to the trash. Returns a warning if it may belong to another job, and so is kept.
@@ -116,7 +114,7 @@ async fn trash(
     record: &Record,
     volume: &HostVolume,
 ) -> NodeApiResult<Option<Problem>> {
-    let (path, name) = (format!("volume/host/{}", volume.id), &volume.name);
+    let name = &volume.name;
     let kept = |cause: &str| Some(problem::plain(&format!("the volume `{name}` is kept: {cause}")));
     let is_elsewhere = match &record.head.node {
         Some(node) => volume.node_id.as_str() != node,
@@ -125,16 +123,13 @@ async fn trash(
     if is_elsewhere {
         return Ok(kept("the project may not have run on its node"));
     }
-    match session.send(Method::Delete, &path, &[("if_unused", "true")], &Value::Null).await {
+    match session.send(v1::delete_host_volume(&volume.id).with("if_unused", "true")).await {
         Ok(_) => Ok(None),
         Err(error) if error.text.starts_with(MOUNTED_BY) => Ok(kept(&error.text)),
-        Err(error) => Err(fail(
-            error.kind,
-            format!(
-                "the project is stopped, but its volume `{name}` was not deleted: {}",
-                error.text
-            ),
-        )),
+        Err(error) => {
+            let text = format!("the project is stopped, but its volume `{name}` was not deleted");
+            Err(fail(error.kind, format!("{text}: {error}")))
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::mem::discriminant;
 use std::path::Path;
 use std::str::FromStr;
 
@@ -88,7 +89,8 @@ fn check_source(old: &Definition, edit: &Edit) -> NodeApiResult<()> {
     };
     let changes_files = edit.delete_files.iter().any(|path| old.files.0.contains_key(path))
         || edit.set_files.0.iter().any(|(path, text)| old.files.0.get(path) != Some(text));
-    let is_from_source = edit.source.as_ref().is_some_and(|new| is_same_kind(new, &old.source));
+    let is_from_source =
+        edit.source.as_ref().is_some_and(|new| discriminant(new) == discriminant(&old.source));
     if !changes_files || is_from_source || edit.is_deployed {
         return Ok(());
     }
@@ -96,10 +98,6 @@ fn check_source(old: &Definition, edit: &Edit) -> NodeApiResult<()> {
         "the files of this project come from {origin}; hint: change them there, or choose another \
          name for a new project"
     )))
-}
-
-fn is_same_kind(one: &Source, other: &Source) -> bool {
-    std::mem::discriminant(one) == std::mem::discriminant(other)
 }
 
 /// The record lacks the mounted files and the images of another commit.

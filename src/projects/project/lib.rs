@@ -30,7 +30,11 @@ mod variables;
 mod volumes;
 
 pub use api::CallerApi;
+#[doc(hidden)]
+pub use api::UserApi;
 pub use delete::inherited_values;
 pub use feature::Projects;
+pub use read::summaries;
+pub use session::is_valid_name;
 pub use store::{Entry, Record};
 pub use volumes::of_project as volumes_of;

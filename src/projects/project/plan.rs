@@ -123,16 +123,17 @@ async fn derive(session: &Session, record: &Record, edit: &Edit) -> Result<Prepa
     if let Some(old) = old.as_ref().filter(|_| edit.revert_to.is_none()) {
         adopt::check(session, old, &definition, &request).await?;
     }
-    let mut plan = Box::pin(deploy::plan_with(session, &loaded, &request, &choices)).await?;
+    let api = &session.api();
+    let mut plan = Box::pin(deploy::plan_with(api, &loaded, &request, &choices)).await?;
     if let Some(number) = edit.revert_to {
         warnings.extend(images::undo_restore(record, number, &mut plan)?);
     }
     if !edit.ignores_docker_data {
         let (switch, listed) = ("\"Ignore data in Docker\"", ready(Vec::new()));
-        let checked = deploy::check_docker_data(session, project, &plan, switch, listed);
+        let checked = deploy::check_docker_data(api, project, &plan, switch, listed);
         warnings.extend(Box::pin(checked).await?.as_ref().map(problem::located));
     }
-    Box::pin(plan.check_subnets(session)).await?;
+    Box::pin(plan.check_subnets(api)).await?;
     let mut preview = describe::preview(&old.unwrap_or_default(), &definition, &plan);
     describe::add_volumes(&mut preview, record, &old_volumes, &plan);
     describe::add_state(&mut preview, record, &plan);

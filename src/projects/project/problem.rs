@@ -7,7 +7,7 @@ use stead_compose::deploy::{self, ApiError};
 use stead_compose::record::Problem;
 use stead_feature::fail;
 use stead_http::node_api::NodeApiError;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{ErrorKind, split_hint};
 
 /// The phrases of the conversion that suit only the command line, each with its replacement.
 const REWORDED: &[(&str, &str)] = &[
@@ -41,9 +41,8 @@ fn reword(text: &str) -> String {
 
 /// Creates a problem without a location from a text that may end with `; hint: …`.
 pub(crate) fn plain(text: &str) -> Problem {
-    let (message, hint) = text.split_once("; hint: ").unzip();
-    let (message, hint) = (reword(message.unwrap_or(text)), hint.map(reword));
-    Problem { message, hint, ..Problem::default() }
+    let (message, hint) = split_hint(text);
+    Problem { message: reword(message), hint: hint.map(reword), ..Problem::default() }
 }
 
 pub(crate) fn located(diagnostic: &Diagnostic) -> Problem {
@@ -61,7 +60,7 @@ pub(crate) fn of_admission(text: &str) -> Vec<Problem> {
     text.lines().filter_map(|line| line.trim().strip_prefix("* ")).map(plain).collect()
 }
 
-pub(crate) fn of_api(error: &ApiError) -> NodeApiError {
+pub(crate) fn of_api(error: ApiError) -> NodeApiError {
     let kind = match error.status {
         Some(400) => ErrorKind::Invalid,
         Some(401 | 403) => ErrorKind::Denied,
@@ -71,11 +70,11 @@ pub(crate) fn of_api(error: &ApiError) -> NodeApiError {
         Some(503) | None => ErrorKind::Unavailable,
         Some(_) => ErrorKind::Internal,
     };
-    fail(kind, with_hint(&error.message, error.hint.as_deref()))
+    fail(kind, with_hint(error.message, error.hint))
 }
 
-fn with_hint(message: &str, hint: Option<&str>) -> String {
-    hint.map_or_else(|| message.to_owned(), |hint| format!("{message}; hint: {hint}"))
+fn with_hint(message: String, hint: Option<String>) -> String {
+    hint.map(|hint| format!("{message}; hint: {hint}")).unwrap_or(message)
 }
 
 /// The reasons why an edit cannot be applied.
@@ -102,7 +101,7 @@ impl From<deploy::Error> for Rejection {
     fn from(error: deploy::Error) -> Self {
         match error {
             deploy::Error::Invalid(found) => found.into(),
-            deploy::Error::Failed(error) => of_api(&error).into(),
+            deploy::Error::Failed(error) => of_api(error).into(),
         }
     }
 }
@@ -110,7 +109,7 @@ impl From<deploy::Error> for Rejection {
 impl From<Rejection> for NodeApiError {
     fn from(rejection: Rejection) -> Self {
         let describe = |Problem { file, line, column, message, hint }: Problem| {
-            let text = with_hint(&message, hint.as_deref());
+            let text = with_hint(message, hint);
             match line {
                 _ if file.is_empty() => text,
                 0 => format!("{file}: {text}"),

@@ -30,12 +30,13 @@ fn summary(record: &Record, entry: &Entry) -> NodeApiResult<Summary> {
     })
 }
 
-pub(crate) fn list(store: &Store, request: &FeatureRequest<'_>) -> NodeApiResult<Vec<Summary>> {
+/// Lists the projects of the namespaces that `includes` selects. Checks no permission.
+pub fn summaries(store: &Store, includes: &dyn Fn(&str) -> bool) -> NodeApiResult<Vec<Summary>> {
     let state = store.0.state();
     let (mut keys, mut all) = (store::keys(&state), Vec::new());
     // The leader may not have deleted the projects of a deleted namespace yet.
     keys.retain(|key, _| state.row(RowTable::Namespaces, &key.namespace).is_some());
-    for key in keys.keys().filter(|key| request.includes_namespace(&key.namespace)) {
+    for key in keys.keys().filter(|key| includes(&key.namespace)) {
         let record = Record::read(store, key)?;
         all.extend(record.current().map(|entry| summary(&record, entry)).transpose()?);
     }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use stead_api_client::Call;
+use stead_compose::calls::Adapter;
 use stead_compose::convert::variable_prefix;
-use stead_compose::deploy::{Api, ApiError, Method};
 use stead_compose::record::Edit;
 use stead_feature::{Caller, Store, fail};
 use stead_http::feature_api::{FeatureRequest, Resource};
@@ -35,7 +36,8 @@ pub(crate) fn namespace<'a>(request: &FeatureRequest<'a>) -> &'a str {
     Some(request.param("namespace")).filter(|name| !name.is_empty()).unwrap_or("default")
 }
 
-pub(crate) fn is_valid_name(name: &str) -> bool {
+/// Whether a project can have this name.
+pub fn is_valid_name(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     name.len() <= MAX_NAME_BYTES
         && name.starts_with(is_plain)
@@ -95,17 +97,15 @@ impl Session {
         Ok((guard, record))
     }
 
-    /// Sends a request in the project's namespace. `path` follows `/v1/`.
-    pub(crate) async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        query: &[(&str, &str)],
-        body: &Value,
-    ) -> NodeApiResult<Value> {
-        let query = [query, &[("namespace", &*self.key.namespace)]].concat();
-        let response = self.call(method, &format!("/v1/{path}"), &query, body).await;
-        response.map_err(|error| problem::of_api(&error))
+    /// Returns the API with the caller's permissions.
+    pub(crate) fn api(&self) -> CallerApi<'_> {
+        CallerApi { cx: &self.projects.cx, caller: &self.caller }
+    }
+
+    /// Sends a request in the project's namespace.
+    pub(crate) async fn send<T: DeserializeOwned>(&self, call: Call<T>) -> NodeApiResult<T> {
+        let call = call.namespace(&self.key.namespace);
+        call.send(&Adapter(&self.api())).await.map_err(problem::of_api)
     }
 }
 
@@ -139,18 +139,4 @@ fn may_read_secrets(
         }
     }
     Ok(true)
-}
-
-impl Api for Session {
-    async fn call(
-        &self,
-        method: Method,
-        path: &str,
-        query: &[(&str, &str)],
-        body: &Value,
-    ) -> Result<Value, ApiError> {
-        CallerApi { cx: &self.projects.cx, caller: &self.caller }
-            .call(method, path, query, body)
-            .await
-    }
 }

@@ -18,13 +18,18 @@ pub(crate) type Managed = BTreeMap<String, Items>;
 
 /// Decrypts the project's variables as they are now.
 pub(crate) fn read(record: &Record) -> NodeApiResult<Managed> {
+    let mut found = read_all(record)?;
+    found.retain(|_, items| items.0.contains_key(SALT_ITEM));
+    Ok(found)
+}
+
+/// Like [`read`], with the variables that have no salt.
+pub(crate) fn read_all(record: &Record) -> NodeApiResult<Managed> {
     let (server, prefix) = (&record.store.0, variable_prefix(&record.key.id));
     let (state, mut found) = (server.state(), Managed::new());
     for sealed in state.variables_by_prefix(&record.key.namespace, &prefix) {
         let items = server.open_variable(&state, sealed).map_err(|it| api_error(&it))?.items;
-        if items.0.contains_key(SALT_ITEM) {
-            found.insert(sealed.metadata.key.path.to_string(), items);
-        }
+        found.insert(sealed.metadata.key.path.to_string(), items);
     }
     Ok(found)
 }

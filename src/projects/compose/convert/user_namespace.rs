@@ -10,6 +10,7 @@ use super::hcl::Value;
 use super::maintenance::text;
 use super::values::config_text;
 use crate::Project;
+use crate::diagnostic::inline_hint;
 use crate::project::Service;
 
 /// Top-level key of the Compose file.
@@ -59,8 +60,7 @@ pub(super) fn mode(cx: &mut Context<'_>, service: &Service) -> Option<Value> {
         Ok(_) if written.starts_with("container:") => return Some("auto".into()),
         Ok(_) => return Some(config_text(written)),
         Err(reason) => {
-            let (message, hint) =
-                ("invalid value of `userns_mode`", reason.replace("; hint:", ";"));
+            let (message, hint) = ("invalid value of `userns_mode`", inline_hint(reason));
             if has_setting {
                 cx.error(location, message, &hint);
             } else {

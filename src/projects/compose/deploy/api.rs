@@ -2,6 +2,7 @@
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use stead_api_client::{BoxFuture, Call, DecodeError, Transport};
 
 use crate::Diagnostic;
 
@@ -11,6 +12,21 @@ pub enum Method {
     Get,
     Put,
     Delete,
+}
+
+impl Method {
+    /// Converts the arguments of [`Api::call`] to a request of the typed client.
+    #[doc(hidden)]
+    pub fn to_call(self, path: &str, query: &[(&str, &str)], body: &Value) -> Call {
+        let method = match self {
+            Self::Get => stead_api_client::Method::GET,
+            Self::Put => stead_api_client::Method::PUT,
+            Self::Delete => stead_api_client::Method::DELETE,
+        };
+        let mut call = Call::new(method, "", &[]).query(query).body(body);
+        path.clone_into(&mut call.path);
+        call
+    }
 }
 
 /// A client of the HTTP API, with the caller's token.
@@ -36,6 +52,12 @@ pub struct ApiError {
     pub hint: Option<String>,
 }
 
+impl ApiError {
+    pub(super) fn during(self, action: &str) -> Self {
+        Self { message: format!("failed to {action}: {}", self.message), ..self }
+    }
+}
+
 /// The reason why a project was not deployed.
 #[derive(Debug)]
 pub enum Error {
@@ -47,49 +69,63 @@ pub enum Error {
 
 impl Error {
     pub(super) fn refused(message: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self::Failed(ApiError {
-            status: Some(400),
-            message: message.into(),
-            hint: Some(hint.into()),
-        })
+        let (message, hint) = (message.into(), Some(hint.into()));
+        Self::Failed(ApiError { status: Some(400), message, hint })
+    }
+}
+
+/// The transport of the typed client over an [`Api`]. Internal, with no stable API.
+#[derive(Debug)]
+pub struct Adapter<'a, A>(pub &'a A);
+
+impl<A: Api> Transport for Adapter<'_, A> {
+    type Error = ApiError;
+
+    fn carry(&self, call: Call) -> BoxFuture<'_, Result<Value, ApiError>> {
+        let method = match call.method {
+            stead_api_client::Method::GET => Method::Get,
+            stead_api_client::Method::DELETE => Method::Delete,
+            _ => Method::Put,
+        };
+        Box::pin(async move { self.0.call(method, &call.path, &call.pairs(), &call.body).await })
+    }
+
+    fn undecodable(&self, cause: DecodeError) -> ApiError {
+        unexpected(&cause)
     }
 }
 
 /// The API within one namespace.
-pub(super) struct Namespace<'a, A> {
-    pub(super) api: &'a A,
+pub(super) struct Namespace<'a> {
+    transport: Box<dyn Transport<Error = ApiError> + Send + 'a>,
     pub(super) name: &'a str,
 }
 
-impl<A: Api> Namespace<'_, A> {
-    pub(super) async fn call(
-        &self,
-        method: Method,
-        path: &str,
-        query: &[(&str, &str)],
-        body: &Value,
-    ) -> Result<Value, ApiError> {
-        let query = [query, &[("namespace", self.name)]].concat();
-        self.api.call(method, path, &query, body).await
+impl<'a> Namespace<'a> {
+    pub(super) fn new(api: &'a impl Api, name: &'a str) -> Self {
+        Self { transport: Box::new(Adapter(api)), name }
+    }
+
+    /// Sends a request in this namespace, unless it selects its own.
+    pub(super) async fn send<T: DeserializeOwned>(&self, mut call: Call<T>) -> Result<T, ApiError> {
+        if call.pairs().iter().all(|(name, _)| *name != "namespace") {
+            call = call.with("namespace", self.name);
+        }
+        call.send(&*self.transport).await
     }
 
     /// Reads a resource. Returns `None` if the status is one of `absent`.
     pub(super) async fn get<T: DeserializeOwned>(
         &self,
-        path: &str,
-        query: &[(&str, &str)],
+        call: Call<T>,
         absent: &[u16],
-    ) -> Result<Option<T>, ApiError> {
-        match self.call(Method::Get, path, query, &Value::Null).await {
-            Ok(json) => decode(json).map(Some),
+        action: &str,
+    ) -> Result<Option<T>, Error> {
+        match self.send(call).await {
             Err(error) if error.status.is_some_and(|status| absent.contains(&status)) => Ok(None),
-            Err(error) => Err(error),
+            found => found.map(Some).map_err(failed_to(action)),
         }
     }
-}
-
-pub(super) fn decode<T: DeserializeOwned>(json: Value) -> Result<T, ApiError> {
-    stead_api::decode::from_value(json).map_err(|error| unexpected(&error))
 }
 
 pub(super) fn unexpected(error: &dyn std::fmt::Display) -> ApiError {
@@ -98,10 +134,5 @@ pub(super) fn unexpected(error: &dyn std::fmt::Display) -> ApiError {
 
 /// Returns a function that prefixes an error with `failed to <action>`.
 pub(super) fn failed_to(action: &str) -> impl Fn(ApiError) -> Error + '_ {
-    move |error| {
-        Error::Failed(ApiError {
-            message: format!("failed to {action}: {}", error.message),
-            ..error
-        })
-    }
+    move |error| Error::Failed(error.during(action))
 }

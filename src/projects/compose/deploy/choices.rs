@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Error, groups};
+use super::{Error, Request, groups};
 use crate::Project;
 
 /// The treatment of deployed services that are not in the files.
@@ -55,6 +55,15 @@ impl Choices {
         } else {
             groups::with_dependencies(project, names)
         }
+    }
+
+    /// Fails unless the request replaces every service, as a change of the top-level `key` does.
+    pub(super) fn require_all(&self, request: &Request, key: &str) -> Result<(), Error> {
+        if !self.no_recreate && request.services.is_empty() {
+            return Ok(());
+        }
+        let hint = "run `stead compose up` without a service name or `-no-recreate`";
+        Err(Error::refused(format!("`{key}` has changed, which replaces every service"), hint))
     }
 
     /// Returns the project with the chosen numbers of replicas.

@@ -1,25 +1,12 @@
 //! Keeps a project from starting empty, or as a second writer, beside its data in Docker.
 
-use serde::Deserialize;
 use serde_json::json;
-use stead_model::host_volume::HostVolumeStub;
+use stead_api_client::v1::{self, DockerData};
 use stead_model::image_volume;
 
-use super::api::{Namespace, decode, failed_to};
-use super::{Api, Change, Error, Method, Plan};
+use super::api::{Namespace, failed_to};
+use super::{Api, Change, Error, Plan};
 use crate::{Diagnostic, Location, Project};
-
-/// The node's report.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct Found {
-    volumes: Vec<String>,
-    /// Services with an anonymous volume.
-    anonymous: Vec<String>,
-    /// Running services that can write a bind mount.
-    writers: Vec<String>,
-    is_importing: bool,
-}
 
 /// Fails if the plan ignores data that Docker has on the project's node. `switch` names the option
 /// that skips this check. `listed` yields Docker's volumes as far as the caller can list them.
@@ -36,10 +23,9 @@ pub async fn check_docker_data<A: Api>(
     if !has_change(Change::Create) && !has_change(Change::Update) {
         return Ok(None);
     }
-    let api = Namespace { api, name: plan.options.namespace.as_deref().unwrap_or("default") };
-    let query = [("node_id", node), ("type", "host")];
-    let own = api.get::<Vec<HostVolumeStub>>("/v1/volumes", &query, &[403]).await;
-    let own = own.map_err(failed_to("list the volumes"))?.unwrap_or_default();
+    let api = Namespace::new(api, plan.options.namespace.as_deref().unwrap_or("default"));
+    let own = api.get(v1::host_volumes().with("node_id", node), &[403], "list the volumes");
+    let own = own.await?.unwrap_or_default();
     let is_new = |name: &&String| {
         let mut declared = project.volumes.values();
         own.iter().all(|stub| stub.name != **name)
@@ -52,19 +38,18 @@ pub async fn check_docker_data<A: Api>(
         return Ok(None);
     }
     let (body, mut warning) = (json!({ "Project": name, "Volumes": new, "Used": used }), None);
-    let mut found = match api.call(Method::Put, "/v1/client/docker/data", &query[..1], &body).await
-    {
+    let mut found = match api.send(v1::docker_data().with("node_id", node).body(&body)).await {
         // An update must stay possible while the node is unreachable.
-        Err(_) if !is_first => Found::default(),
+        Err(_) if !is_first => DockerData::default(),
         // An agent of an older release lacks the route.
         Err(error) if matches!(error.status, Some(403..=405 | 501)) => {
             let message = "failed to check for data in Docker, so new volumes start empty";
             let hint =
                 "if Docker has this project, upgrade the agents, and run `stead import docker`";
             warning = Some(Diagnostic::warning(&Location::default(), message).with_hint(hint));
-            Found::default()
+            DockerData::default()
         }
-        found => found.and_then(decode::<Found>).map_err(failed_to("check for data in Docker"))?,
+        found => found.map_err(failed_to("check for data in Docker"))?,
     };
     if found.volumes.is_empty() && !new.is_empty() {
         found.volumes = listed.await;

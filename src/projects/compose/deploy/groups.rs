@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use stead_model::named_volume::named_mounts;
-use stead_model::project::{DEPENDS_ON_META, HEALTHCHECK_META};
-use stead_model::startup::{self, SKIPPED_META, START_META};
+use stead_model::project::DEPENDS_ON_META;
+use stead_model::startup::{SKIPPED_META, START_META};
+use stead_model::{Job, Task};
 use stead_view::JobPlan;
 
+use super::differences::Diff;
 use super::{Choices, Error, Orphans, Request};
 use crate::Project;
 
@@ -50,6 +52,14 @@ pub(super) fn list<'a>(object: &'a Value, key: &str) -> &'a [Value] {
 
 pub(super) fn list_mut<'a>(object: &'a mut Value, key: &str) -> &'a mut [Value] {
     object[key].as_array_mut().map(Vec::as_mut_slice).unwrap_or_default()
+}
+
+pub(super) fn tasks(job: &Job) -> impl Iterator<Item = &Task> {
+    job.task_groups.iter().flat_map(|group| &group.tasks)
+}
+
+pub(super) fn tasks_mut(job: &mut Value) -> impl Iterator<Item = &mut Value> {
+    list_mut(job, "TaskGroups").iter_mut().flat_map(|group| list_mut(group, "Tasks"))
 }
 
 /// Sets a `meta` key of a group or task. An empty value removes it.
@@ -180,11 +190,8 @@ fn with_waits(
         set_meta(task, SKIPPED_META, &skipped.join(","));
         let before =
             old.and_then(|old| list(old, "Tasks").iter().find(|it| name(it) == name(task)));
-        set_meta(
-            task,
-            START_META,
-            before.and_then(|it| it["Meta"][START_META].as_str()).unwrap_or_default(),
-        );
+        let requests = before.and_then(|it| it["Meta"][START_META].as_str());
+        set_meta(task, START_META, requests.unwrap_or_default());
     }
     group
 }
@@ -217,27 +224,14 @@ fn rescaled(old: &Value, new: &Value) -> Value {
 
 /// Removes the dependencies on services that the job does not have.
 pub(super) fn drop_absent_dependencies(job: &mut Value) {
-    let tasks = list(job, "TaskGroups").iter().flat_map(|group| list(group, "Tasks"));
-    let known: BTreeSet<String> = tasks.map(|task| name(task).to_owned()).collect();
-    for task in list_mut(job, "TaskGroups").iter_mut().flat_map(|group| list_mut(group, "Tasks")) {
+    let known: BTreeSet<String> = tasks_mut(job).map(|task| name(task).to_owned()).collect();
+    for task in tasks_mut(job) {
         let entries = task["Meta"][DEPENDS_ON_META].as_str().unwrap_or_default().split(',');
         let is_known =
             |entry: &&str| entry.trim().split(':').next().is_some_and(|it| known.contains(it));
         let kept = entries.filter(is_known).collect::<Vec<_>>().join(",");
         set_meta(task, DEPENDS_ON_META, &kept);
     }
-}
-
-/// Whether a part of a job's diff changes more than the `meta` keys that replace no container.
-fn is_edit(diff: &Value) -> bool {
-    let key = name(diff).strip_prefix("Meta[").and_then(|rest| rest.strip_suffix(']'));
-    let mut parts =
-        ["Fields", "Objects", "Tasks"].into_iter().flat_map(|it| list(diff, it)).peekable();
-    diff["Type"] != "None"
-        && !key.is_some_and(|key| {
-            startup::is_live_meta(key) && (key != HEALTHCHECK_META || diff["Type"] == "Added")
-        })
-        && (parts.peek().is_none() || parts.any(is_edit))
 }
 
 fn external_volumes(group: &Value, project: &Project) -> String {
@@ -258,13 +252,16 @@ pub(super) fn resubmitted(group: &Value) -> Value {
 }
 
 /// Returns the effect of `plan` on each task of the new and of the stored job.
-pub(super) fn changes(job: &Value, stored: &Value, plan: &JobPlan) -> BTreeMap<String, Change> {
-    let old_tasks = list(stored, "TaskGroups").iter().flat_map(|group| list(group, "Tasks"));
+pub(super) fn changes(
+    job: &Value,
+    stored: Option<&Job>,
+    plan: &JobPlan,
+    diff: &Diff,
+) -> BTreeMap<String, Change> {
     let mut changes: BTreeMap<_, _> =
-        old_tasks.map(|task| (name(task).to_owned(), Change::Remove)).collect();
+        stored.into_iter().flat_map(tasks).map(|it| (it.name.clone(), Change::Remove)).collect();
     for group in list(job, "TaskGroups") {
-        let mut diffs = list(&plan.diff, "TaskGroups").iter();
-        let is_edited = diffs.any(|diff| name(diff) == name(group) && is_edit(diff));
+        let is_edited = diff.group(name(group)).is_some_and(Diff::is_edit);
         let updates = plan.annotations.desired_tg_updates.get(name(group));
         let change = if is_edited || updates.is_some_and(|it| it.destructive_update > 0) {
             Change::Update
@@ -282,9 +279,8 @@ pub(super) fn changes(job: &Value, stored: &Value, plan: &JobPlan) -> BTreeMap<S
 }
 
 /// Returns the host paths that the job's tasks mount.
-pub(super) fn host_paths(job: &Value) -> BTreeSet<&str> {
-    let tasks = list(job, "TaskGroups").iter().flat_map(|group| list(group, "Tasks"));
-    let configs = tasks.filter_map(|task| task["Config"].as_object());
+pub(super) fn host_paths(job: &Job) -> BTreeSet<&str> {
+    let configs = tasks(job).filter_map(|task| task.config.as_ref());
     let sources = configs.flat_map(stead_model::bind_mount::bind_mounts).map(|mount| mount.source);
     sources.filter(|source| source.starts_with('/')).collect()
 }

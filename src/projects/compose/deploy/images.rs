@@ -7,28 +7,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use serde::Deserialize;
-use serde_json::Value;
-use stead_model::image_volume;
+use stead_model::bind_mount::items;
 use stead_model::named_volume::named_mounts;
+use stead_model::{Job, image_volume};
 
-use super::Api;
 use super::api::Namespace;
-use super::groups::list;
 use super::node::Cluster;
+use crate::calls::{Image, inspect_image};
 use crate::convert::{Options, derived_name, isolation, mounts, needs_image_port};
 use crate::project::{
     Condition, HealthTest, Mount, MountKind, PortRange, Protocol, Service, Text, Volume,
 };
 use crate::{Diagnostic, Project};
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct Image {
-    exposed_ports: Vec<String>,
-    volumes: Vec<String>,
-    has_healthcheck: bool,
-}
 
 /// The facts about a service that decide which parts of its image count.
 #[derive(Debug, Default)]
@@ -57,10 +47,10 @@ struct Deployed {
 
 /// Returns the completed project, and diagnostics. If an image cannot be inspected, its service
 /// keeps the choices of the `stored` job.
-pub(super) async fn complete<A: Api>(
-    api: &Namespace<'_, A>,
+pub(super) async fn complete(
+    api: &Namespace<'_>,
     project: &Project,
-    stored: &Value,
+    stored: Option<&Job>,
     options: &Options,
     cluster: &Cluster,
     can_build: bool,
@@ -79,8 +69,7 @@ pub(super) async fn complete<A: Api>(
         if !images.contains_key(&key) {
             let mut query = vec![("image", key.0.as_str()), ("platform", platform)];
             query.extend(options.node.as_deref().map(|node| ("node_id", node)));
-            let found = api.get("/v1/client/images/inspect", &query, &[]).await;
-            images.insert(key.clone(), found.ok().flatten());
+            images.insert(key.clone(), api.send(inspect_image().query(&query)).await.ok());
         }
         if must_exist && images[&key].is_none() {
             let message = format!("the node has not built the image of `{}`", service.name);
@@ -100,18 +89,14 @@ fn is_anonymous(mount: &Mount) -> bool {
 }
 
 impl Deployed {
-    fn find(stored: &Value, project: &str, service: &str) -> Option<Self> {
-        let (group, task) = list(stored, "TaskGroups").iter().find_map(|group| {
-            Some((group, list(group, "Tasks").iter().find(|task| task["Name"] == service)?))
-        })?;
-        let prefix = format!("{project}_{service}");
-        let mounts = named_mounts(task["Config"].as_object()?).into_iter();
+    fn find(job: &Job, project: &str, service: &str) -> Option<Self> {
+        let (group, task) = job.task_groups.iter().find_map(|it| Some((it, it.task(service)?)))?;
+        let (prefix, config) = (format!("{project}_{service}"), task.config.as_ref()?);
+        let mounts = named_mounts(config).into_iter();
         let own = mounts.filter(|it| it.name.starts_with(&derived_name(&prefix, it.target)));
-        let port = list(group, "Networks")
-            .iter()
-            .flat_map(|network| list(network, "DynamicPorts"))
-            .find(|port| list(&task["Config"], "ports").contains(&port["Label"]))
-            .and_then(|port| port["To"].as_u64()?.try_into().ok());
+        let mut ports = group.networks.iter().flat_map(|network| &network.dynamic_ports);
+        let port = ports.find(|port| items(config, "ports").iter().any(|it| *it == port.label));
+        let port = port.and_then(|port| port.to.try_into().ok());
         Some(Self { anonymous: own.map(|it| it.target.to_owned()).collect(), port })
     }
 }
@@ -120,7 +105,7 @@ impl Facts {
     fn of(
         project: &Project,
         service: &Service,
-        stored: &Value,
+        stored: Option<&Job>,
         options: &Options,
         cluster: &Cluster,
     ) -> Self {
@@ -138,7 +123,7 @@ impl Facts {
             is_shared,
             has_image_volume,
             lent_volume: is_lent.then_some(volume),
-            deployed: Deployed::find(stored, &project.name, name),
+            deployed: stored.and_then(|job| Deployed::find(job, &project.name, name)),
         }
     }
 

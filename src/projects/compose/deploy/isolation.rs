@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 
 use serde_json::{Value, json};
+use stead_model::Job;
 use stead_model::endpoint::ENDPOINT_META;
 use stead_model::isolation::{ISOLATION_META, constraint};
 
@@ -13,26 +14,21 @@ use crate::Project;
 use crate::convert::isolation::{KEY, choice};
 use crate::project::Extension;
 
-/// Returns the project to convert. `stored` is its job, or null.
+/// Returns the project to convert. `stored` is its job.
 pub(super) fn resolve<'a>(
     project: &'a Project,
-    stored: &Value,
+    stored: Option<&Job>,
     request: &Request,
     choices: &Choices,
 ) -> Result<Cow<'a, Project>, Error> {
     let mut project = Cow::Borrowed(project);
-    if stored.is_null() {
-        return Ok(project);
-    }
-    let before = stored["Meta"].get(ISOLATION_META).map(|value| value != "false");
+    let Some(stored) = stored else { return Ok(project) };
+    let before = stored.meta.get(ISOLATION_META).map(|value| value != "false");
     if before.is_none() && !project.extensions.contains_key(KEY) {
         project.to_mut().extensions.insert(KEY.to_owned(), Extension::default());
     }
-    if choice(&project) != before && (choices.no_recreate || !request.services.is_empty()) {
-        return Err(Error::refused(
-            format!("`{KEY}` has changed, which replaces every service"),
-            "run `stead compose up` without a service name or `-no-recreate`",
-        ));
+    if choice(&project) != before {
+        choices.require_all(request, KEY)?;
     }
     Ok(project)
 }

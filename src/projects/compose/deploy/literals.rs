@@ -6,17 +6,18 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use stead_api_client::v1;
 
+use super::Error;
 use super::api::{Namespace, failed_to};
 use super::groups::{list, name};
-use super::{Api, Error, Method};
 use crate::convert::{Conversion, Options, convert_hiding, has_hidden_literals, variable_prefix};
 use crate::{Diagnostic, Location, Project};
 
 /// Replaces the `conversion` of `project` with one that hides literals. Returns the stored groups
 /// that keep theirs, because they are not known to have `changed`.
-pub(super) async fn hide<A: Api>(
-    api: &Namespace<'_, A>,
+pub(super) async fn hide(
+    api: &Namespace<'_>,
     project: &Project,
     options: &Options,
     stored: &Value,
@@ -58,8 +59,8 @@ fn unencrypted(name: &str, hint: &str) -> Diagnostic {
     Diagnostic::warning(&Location::default(), message).with_hint(hint)
 }
 
-async fn may_read<A: Api>(api: &Namespace<'_, A>, path: &str) -> Result<bool, Error> {
-    match api.call(Method::Get, &format!("/v1/var/{path}"), &[], &Value::Null).await {
+async fn may_read(api: &Namespace<'_>, path: &str) -> Result<bool, Error> {
+    match api.send(v1::variable(path).json()).await {
         Err(error) if error.status == Some(403) => Ok(false),
         Err(error) if error.status != Some(404) => Err(failed_to("read a variable")(error)),
         Ok(_) | Err(_) => Ok(true),

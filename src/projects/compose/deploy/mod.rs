@@ -8,7 +8,7 @@
 //!
 //! The caller's token authorizes each request. This module does not wait for the services.
 
-mod api;
+pub(crate) mod api;
 mod choices;
 mod differences;
 mod docker;

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stead_api_client::v1;
 use stead_model::host_volume::HostVolumeStub;
 use stead_model::volume_claim::VolumeClaim;
 use stead_view::status::{Eligibility, NodeStatus};
 use stead_view::{Allocation, NodeStub};
 
-use super::api::{Namespace, failed_to};
-use super::{Api, Error, Request};
+use super::api::Namespace;
+use super::{Error, Request};
 
 /// The facts that decide where a project runs. A list that the token cannot read is `None`.
 pub(super) struct Cluster {
@@ -22,29 +23,26 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// `pinned` is the node in the constraint of the stored job.
-    pub(super) async fn read<A: Api>(
-        api: &Namespace<'_, A>,
+    pub(super) async fn read(
+        api: &Namespace<'_>,
         project: &str,
         pinned: Option<String>,
     ) -> Result<Self, Error> {
-        let nodes = api.get("/v1/nodes", &[], &[403]).await.map_err(failed_to("list the nodes"))?;
-        let volumes = api.get("/v1/volumes", &[("type", "host")], &[403]).await;
-        let volumes = volumes.map_err(failed_to("list the volumes"))?;
+        let nodes = api.get(v1::nodes(), &[403], "list the nodes").await?;
+        let volumes = api.get(v1::host_volumes(), &[403], "list the volumes").await?;
         let mut current = pinned;
         if current.is_none() {
-            let path = format!("/v1/job/{project}/allocations");
-            let allocs = api.get::<Vec<Allocation>>(&path, &[], &[403, 404]).await;
-            let allocs = allocs.map_err(failed_to("list the allocations"))?.unwrap_or_default();
+            let allocs = api.get(v1::job_allocs(project), &[403, 404], "list the allocations");
+            let allocs = allocs.await?.unwrap_or_default();
             current = allocs.into_iter().find(Allocation::is_active).map(|alloc| alloc.node_id);
         }
         let mut tied = None;
         if current.is_none() {
-            let path = format!("/v1/job/{project}/volume-claims");
             // The scheduler enforces a claim that cannot be read here.
-            let claims = api.get::<Vec<VolumeClaim>>(&path, &[], &[]).await.unwrap_or_default();
+            let claims = api.send(v1::job_claims(project)).await.unwrap_or_default();
             let is_tie =
                 |it: &&VolumeClaim| it.volume == VolumeClaim::MOVED && !it.node_id.is_empty();
-            tied = claims.iter().flatten().find(is_tie).map(|it| it.node_id.to_string());
+            tied = claims.iter().find(is_tie).map(|it| it.node_id.to_string());
         }
         Ok(Self { nodes, volumes, current, tied })
     }
@@ -131,17 +129,17 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use stead_api::decode::from_value;
 
     use super::*;
-    use crate::deploy::api::decode;
 
     #[test]
     fn a_project_stays_with_its_job_and_then_with_its_data() {
         let node = |id, status| json!({ "ID": id, "Name": id, "Status": status, "SchedulingEligibility": "eligible" });
         let nodes = json!([node("a", "down"), node("b", "ready"), node("c", "ready")]);
         let mut cluster = Cluster {
-            nodes: decode(nodes).unwrap(),
-            volumes: decode(json!([{ "Name": "data", "NodeID": "a" }])).unwrap(),
+            nodes: from_value(nodes).unwrap(),
+            volumes: from_value(json!([{ "Name": "data", "NodeID": "a" }])).unwrap(),
             current: None,
             tied: None,
         };
@@ -161,7 +159,7 @@ mod tests {
         assert_eq!(select(&cluster, &preferring("b"), "data", true), None, "it is on node a");
 
         let copies = json!([{ "Name": "data", "NodeID": "a" }, { "Name": "data", "NodeID": "c" }]);
-        (cluster.current, cluster.volumes) = (None, decode(copies).unwrap());
+        (cluster.current, cluster.volumes) = (None, from_value(copies).unwrap());
         assert_eq!(select(&cluster, &preferring("c"), "data", false), None);
         assert_eq!(select(&cluster, &moving, "data", false).unwrap(), "c");
     }

@@ -6,16 +6,17 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use stead_api::variable::Variable;
+use stead_api_client::v1;
 use stead_model::container::{HOOKS_META, NAME_META};
 use stead_model::endpoint::{ENDPOINT_META, Endpoint, HOST_LINKS_META};
 use stead_model::project::{
     COMPLETION_META, NETWORK_OF_META, ONE_OFF_INFIX, ONE_OFF_META, PROJECT_META,
 };
 
-use super::api::{Namespace, failed_to};
+use super::api::Namespace;
 use super::node::Cluster;
-use super::{Api, Error, Method, Plan, Request, isolation, remove_variables, user_namespace};
+use super::remembered::read_job;
+use super::{Api, Error, Plan, Request, isolation, remove_variables, user_namespace};
 use crate::convert::network::{self, Mode};
 use crate::convert::{Options, anonymous_volumes, mounts};
 use crate::project::{Deploy, MountKind, Service, Text, Volume};
@@ -57,15 +58,15 @@ pub async fn plan<A: Api>(
     one_off: &OneOff,
 ) -> Result<Plan, Error> {
     let (name, service) = (&loaded.project.name, &one_off.service);
-    let (own, path) = (Namespace { api, name: &request.namespace }, format!("/v1/job/{name}"));
-    let stored = own.get::<Value>(&path, &[], &[404]).await.map_err(failed_to("read the job"))?;
-    let stored = stored.unwrap_or_default();
+    let own = Namespace::new(api, &request.namespace);
+    let (_, stored) = read_job(&own, name).await?;
+    let stored = stored.as_ref();
     // `volumes_from` also shares the `VOLUME` paths of the other services' images.
     let options = Options { node: request.node.clone(), ..Options::default() };
     let cluster = Cluster::read(&own, name, request.node.clone()).await?;
     let (project, _) =
-        super::images::complete(&own, &loaded.project, &stored, &options, &cluster, true).await;
-    let project = isolation::resolve(&project, &stored, request, &super::Choices::default())?;
+        super::images::complete(&own, &loaded.project, stored, &options, &cluster, true).await;
+    let project = isolation::resolve(&project, stored, request, &super::Choices::default())?;
     let mut derived = loaded.clone();
     derived.project = derive(&project, one_off);
     let owner = network::owner(&project, service).filter(|it| it.name != service.name);
@@ -76,9 +77,9 @@ pub async fn plan<A: Api>(
         own.hostname.clone_from(&owner.hostname);
         own.domainname.clone_from(&owner.domainname);
     }
-    user_namespace::inherit(&mut derived.project, &stored);
+    user_namespace::inherit(&mut derived.project, stored);
     if let Some(own) = derived.project.services.first_mut()
-        && user_namespace::has_exempt_peer(&stored, &service.name)
+        && stored.is_some_and(|job| user_namespace::has_exempt_peer(job, &service.name))
     {
         own.userns_mode = Some(Text::literal("host", &service.location));
     }
@@ -171,14 +172,12 @@ pub async fn remove_leftovers<A: Api>(
     namespace: &str,
     project: &str,
 ) -> Result<(), Error> {
-    let (own, prefix) =
-        (Namespace { api, name: namespace }, format!("nomad/jobs/{}", job_prefix(project)));
-    let listed = own.get::<Vec<Variable>>("/v1/vars", &[("prefix", &prefix)], &[403]).await;
-    let listed = listed.map_err(failed_to("list the variables"))?.unwrap_or_default();
+    let own = Namespace::new(api, namespace);
+    let prefix = format!("nomad/jobs/{}", job_prefix(project));
+    let listed = super::variables::list(&own, &prefix, "list the variables").await?;
     let jobs: BTreeSet<&str> = listed.iter().filter_map(|it| it.path.split('/').nth(2)).collect();
     for job in jobs {
-        let stored = own.call(Method::Get, &format!("/v1/job/{job}"), &[], &Value::Null).await;
-        if stored.is_err_and(|error| error.status == Some(404)) {
+        if own.send(v1::job(job).json()).await.is_err_and(|error| error.status == Some(404)) {
             remove_variables(api, namespace, job).await?;
         }
     }

@@ -3,21 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use stead_api_client::v1;
+use stead_model::Job;
 use stead_model::endpoint::{ENDPOINT_META, Planned};
 use stead_model::reason::{Refusal, WarningKind};
 use stead_view::{JobPlan, WriteResult};
 
-use super::api::{Namespace, decode, failed_to};
+use super::api::{Adapter, Namespace, failed_to, unexpected};
 use super::choices::unknown_service;
+use super::differences::Diff;
 use super::node::Cluster;
-use super::remembered::{options_of, record_directory};
+use super::remembered::{decode_job, options_of, read_job, record_directory};
 use super::starts::{Starts, Target};
 use super::variables::{self, Stored, Write};
 use super::{
-    Api, ApiError, Change, Choices, Error, Method, Request, groups, routes, safeguards,
-    user_namespace,
+    Api, ApiError, Change, Choices, Error, Request, groups, routes, safeguards, user_namespace,
 };
 use crate::convert::{Conversion, Domain, Options, variable_prefix};
+use crate::diagnostic::inline_hint;
 use crate::{Diagnostic, Loaded, Location, Project, convert};
 
 /// The changes that bring a project up. Nothing is changed until [`Plan::apply`].
@@ -41,6 +44,7 @@ pub struct Plan {
     /// The stored groups that keep passwords in the job.
     unencrypted: BTreeSet<String>,
     pub(super) writes: Vec<Write>,
+    pub(super) diff: Diff,
 }
 
 /// Plans an `up`. Fails if the job's name is taken by a job that is not a project.
@@ -68,9 +72,8 @@ pub async fn locate<A: Api>(
     let project = &loaded.project;
     let last = super::remembered(api, &request.namespace, &project.name).await?;
     let options = options(last.unwrap_or_default(), project, request, &Choices::default())?;
-    let conversion = convert(project, &options)
-        .map_err(|found| Error::Invalid([loaded.diagnostics.clone(), found].concat()))?;
-    let api = Namespace { api, name: &request.namespace };
+    let conversion = converted(loaded, project, &options)?;
+    let api = Namespace::new(api, &request.namespace);
     Cluster::read(&api, &project.name, options.node).await?.select(request, &conversion.volumes)
 }
 
@@ -105,39 +108,39 @@ async fn derive<A: Api>(
     changed: &BTreeSet<String>,
 ) -> Result<Plan, Error> {
     let scaled = choices.scaled(&loaded.project)?;
-    let (api, project) = (Namespace { api, name: &request.namespace }, &*scaled);
-    let path = format!("/v1/job/{}", project.name);
-    let stored = api.get::<Value>(&path, &[], &[404]).await.map_err(failed_to("read the job"))?;
-    let stored = stored.unwrap_or_default();
-    let last =
-        if stored.is_null() { Options::default() } else { options_of(&stored, &project.name)? };
-    let project = &*super::isolation::resolve(project, &stored, request, choices)?;
+    let (api, project) = (Namespace::new(api, &request.namespace), &*scaled);
+    let (stored, old) = read_job(&api, &project.name).await?;
+    let old = old.as_ref();
+    let last = old.map(options_of).transpose()?.unwrap_or_default();
+    let project = &*super::isolation::resolve(project, old, request, choices)?;
     let old_domains = last.domains.clone();
     let mut options = options(last, project, request, choices)?;
     let variables = variables::read(&api, &project.name).await?;
     options.stored = variables.iter().map(|(path, it)| (path.clone(), it.items.clone())).collect();
     let cluster = Cluster::read(&api, &project.name, options.node.clone()).await?;
-    let volumes = converted(loaded, project, &options)?.volumes;
-    options.node = cluster.select(request, &volumes)?;
+    options.node = cluster.select(request, &converted(loaded, project, &options)?.volumes)?;
     let has_files = request.directory.is_some();
     let (mut completed, notes) =
-        super::images::complete(&api, project, &stored, &options, &cluster, has_files).await;
+        super::images::complete(&api, project, old, &options, &cluster, has_files).await;
     if notes.iter().any(Diagnostic::is_error) {
         return Err(Error::Invalid(notes));
     }
     let support = user_namespace::read(&api, options.node.as_deref()).await?;
-    user_namespace::resolve(&mut completed, &stored, support.as_ref());
+    user_namespace::resolve(&mut completed, old, support.as_ref());
     let project = &completed;
     let mut conversion = converted(loaded, project, &options)?;
     let unencrypted =
         super::literals::hide(&api, project, &options, &stored, changed, &mut conversion).await?;
     conversion.diagnostics.extend(notes);
-    user_namespace::check_scope(project, &stored, request, choices)?;
+    if user_namespace::has_changed(project, old) {
+        choices.require_all(request, convert::user_namespace::KEY)?;
+    }
 
     let mut job = parse(&api, &conversion).await?;
     let untouched = groups::merge(&mut job, &stored, project, request, choices)?;
     super::isolation::constrain(&mut job, project);
-    let exemptions = user_namespace::review(project, &job, &stored, support.as_ref())?;
+    let new = decode_job(&job).unwrap_or_default();
+    let exemptions = user_namespace::review(project, &new, old, support.as_ref())?;
     record_directory(&mut job, &stored, request.directory.as_deref());
     record_meta(&mut job, choices);
     let mut writes = writes(&conversion, variables, &untouched);
@@ -146,19 +149,18 @@ async fn derive<A: Api>(
     } else {
         check_writes(&writes)?;
     }
-    let dry_run = dry_run(&api, &path, &job, &stored).await?;
+    let (dry_run, diff) = dry_run(&api, &project.name, &job, old).await?;
     check_warnings(&dry_run, &conversion)?;
     routes::check(&api, &dry_run, &project.name, request).await?;
 
-    let found = std::mem::take(&mut conversion.diagnostics);
-    conversion.diagnostics =
-        [loaded.diagnostics.clone(), found, exemptions, warnings(&job, &stored, &options)].concat();
-    let mut changes = groups::changes(&job, &stored, &dry_run);
-    let allocs = api.get::<Vec<Value>>(&format!("{path}/allocations"), &[], &[404]).await;
-    let allocs = &allocs.map_err(failed_to("list the allocations"))?.unwrap_or_default();
+    conversion.diagnostics.splice(..0, loaded.diagnostics.clone());
+    conversion.diagnostics.extend([exemptions, warnings(&new, old, &options)].concat());
+    let mut changes = groups::changes(&job, old, &dry_run, &diff);
+    let allocs = api.get(v1::job_tasks(&project.name), &[404], "list the allocations").await?;
+    let (allocs, stored) = (&allocs.unwrap_or_default(), &stored);
     let (selected, now) = (&choices.selected(project, &request.services), request.now);
     let starts =
-        Starts { project, choices, selected, stored: &stored, allocs, dry_run: &dry_run, now };
+        Starts { project, choices, selected, stored, allocs, dry_run: &dry_run, diff: &diff, now };
     let targets = starts.add_to(&mut job, &mut changes);
     conversion.diagnostics.extend(lost_domains(&old_domains, &options, &changes));
     Ok(Plan {
@@ -173,6 +175,7 @@ async fn derive<A: Api>(
         is_merged: !untouched.is_empty(),
         unencrypted,
         writes,
+        diff,
     })
 }
 
@@ -188,25 +191,24 @@ fn converted(loaded: &Loaded, project: &Project, options: &Options) -> Result<Co
         .map_err(|found| Error::Invalid([loaded.diagnostics.clone(), found].concat()))
 }
 
-async fn parse<A: Api>(api: &Namespace<'_, A>, conversion: &Conversion) -> Result<Value, Error> {
+async fn parse(api: &Namespace<'_>, conversion: &Conversion) -> Result<Value, Error> {
     let source = json!({ "JobHCL": conversion.text });
-    let parsed = api.call(Method::Put, "/v1/jobs/parse", &[], &source).await;
-    parsed.map_err(failed_to("parse the converted job"))
+    api.send(v1::parse_job().body(&source)).await.map_err(failed_to("parse the converted job"))
 }
 
-/// Has the scheduler plan `job`, whose route is `path`.
-async fn dry_run<A: Api>(
-    api: &Namespace<'_, A>,
-    path: &str,
+/// Has the scheduler plan `job`.
+async fn dry_run(
+    api: &Namespace<'_>,
+    id: &str,
     job: &Value,
-    stored: &Value,
-) -> Result<JobPlan, Error> {
-    let body = json!({ "Job": job, "Diff": true });
-    let dry_run = api.call(Method::Put, &format!("{path}/plan"), &[], &body).await;
-    let mut dry_run: JobPlan = dry_run.and_then(decode).map_err(failed_to("plan the job"))?;
+    stored: Option<&Job>,
+) -> Result<(JobPlan, Diff), Error> {
+    let (body, failed) = (json!({ "Job": job, "Diff": true }), failed_to("plan the job"));
+    let mut dry_run = api.send(v1::plan_job(id).body(&body)).await.map_err(&failed)?;
     // The plan is only valid for the job that it was derived from.
-    dry_run.job_modify_index = stored["JobModifyIndex"].as_u64().unwrap_or(0);
-    Ok(dry_run)
+    dry_run.job_modify_index = stored.map_or(0, |job| job.job_modify_index);
+    let diff = stead_api::decode::from_value(dry_run.diff.clone());
+    Ok((dry_run, diff.map_err(|error| failed(unexpected(&error)))?))
 }
 
 /// Returns the options of the last `up` with the request's changes.
@@ -294,13 +296,13 @@ fn check_warnings(dry_run: &JobPlan, conversion: &Conversion) -> Result<(), Erro
     Err(Error::refused(fatal.join("\n"), hint))
 }
 
-fn warnings(job: &Value, stored: &Value, options: &Options) -> Vec<Diagnostic> {
+fn warnings(job: &Job, stored: Option<&Job>, options: &Options) -> Vec<Diagnostic> {
     let warning = |message: String| Diagnostic::warning(&Location::default(), message);
-    let (old, new) = (groups::host_paths(stored), groups::host_paths(job));
+    let (old, new) = (stored.map(groups::host_paths).unwrap_or_default(), groups::host_paths(job));
     let dropped = old.difference(&new);
     let mut found: Vec<_> =
         dropped.map(|path| warning(format!("the host path {path} is no longer mounted"))).collect();
-    found.extend(safeguards::warnings(job, stored));
+    found.extend(stored.into_iter().flat_map(|stored| safeguards::warnings(job, stored)));
     if options.node.is_none() {
         let message = "the token cannot list nodes, so the project is not tied to one; services on \
                        different nodes do not reach each other by name";
@@ -341,11 +343,9 @@ impl Plan {
 
     /// Fails if the node would refuse a subnet or an address, after the old container has stopped.
     pub async fn check_subnets<A: Api>(&self, api: &A) -> Result<(), Error> {
-        let groups = self.job["TaskGroups"].as_array().into_iter().flatten();
-        let texts = groups
-            .filter(|it| it["Count"] != 0)
-            .filter_map(|it| it["Meta"][ENDPOINT_META].as_str());
-        let texts: BTreeSet<&str> = texts.collect();
+        let job = self.job().unwrap_or_default();
+        let groups = job.task_groups.iter().filter(|it| it.count != 0);
+        let texts: BTreeSet<_> = groups.filter_map(|it| it.meta.get(ENDPOINT_META)).collect();
         let Some(node) = self.options.node.as_deref().filter(|_| !texts.is_empty()) else {
             return Ok(());
         };
@@ -354,16 +354,16 @@ impl Plan {
             job_id: self.conversion.job_id.clone(),
             endpoints: texts.iter().filter_map(|text| serde_json::from_str(text).ok()).collect(),
         };
-        let (query, body) = ([("node_id", node)], json!(planned));
+        let call = v1::check_subnets().with("node_id", node).body(&planned);
         // The start checks again, and an update must stay possible while the node is unreachable.
-        let found = api.call(Method::Put, "/v1/client/subnets/check", &query, &body).await;
-        let Ok(Value::String(reason)) = found else { return Ok(()) };
-        Err(Error::refused(reason.replacen("; hint:", ";", 1), "nothing was changed"))
+        let found = call.send(&Adapter(api)).await;
+        let Ok(Some(reason)) = found else { return Ok(()) };
+        Err(Error::refused(inline_hint(&reason), "nothing was changed"))
     }
 
     /// Returns the job that [`Self::apply`] submits, with a default priority.
-    pub fn job(&self) -> Option<stead_model::Job> {
-        Some(stead_api::job::Job::decode(self.job.clone()).ok()?.0.canonical(50))
+    pub fn job(&self) -> Option<Job> {
+        decode_job(&self.job).ok()
     }
 
     /// Applies the plan's writes and deletions to a copy of the variables, by path.
@@ -375,17 +375,14 @@ impl Plan {
     }
 
     /// Returns the services whose routes lose the login that they have in the `stored` job.
-    pub fn lost_logins(&self, stored: &stead_model::Job) -> BTreeSet<String> {
-        safeguards::lost_logins(&self.job, &json!(stored))
+    pub fn lost_logins(&self, stored: &Job) -> BTreeSet<String> {
+        safeguards::lost_logins(&self.job().unwrap_or_default(), stored)
     }
 
     /// Runs `image` in a service whose file has `written`, whichever image the stored job has
     /// pinned. Returns whether there is such a service.
     pub fn set_image(&mut self, service: &str, written: &str, image: &str) -> bool {
-        let groups = self.job["TaskGroups"].as_array_mut().into_iter().flatten();
-        let found = groups
-            .filter_map(|group| group["Tasks"].as_array_mut())
-            .flatten()
+        let found = groups::tasks_mut(&mut self.job)
             .find(|task| task["Name"] == service && task["Config"]["image"] == written);
         let Some(task) = found else { return false };
         let from = if image == written { "" } else { written };
@@ -406,7 +403,7 @@ impl Plan {
     /// Writes the variables and registers the job, unless either has changed since the plan. If
     /// the agent rejects a step, the earlier ones are reverted.
     pub async fn apply<A: Api>(&self, api: &A) -> Result<WriteResult, Error> {
-        let (api, mut written) = (Namespace { api, name: &self.namespace }, Vec::new());
+        let (api, mut written) = (Namespace::new(api, &self.namespace), Vec::new());
         let mut error = match self.submit(&api, &mut written).await {
             Ok(result) => {
                 for write in &self.writes {
@@ -433,20 +430,17 @@ impl Plan {
     }
 
     /// Adds each written variable, with its new index, to `written`.
-    async fn submit<'a, A: Api>(
+    async fn submit<'a>(
         &'a self,
-        api: &Namespace<'_, A>,
+        api: &Namespace<'_>,
         written: &mut Vec<(&'a Write, u64)>,
     ) -> Result<WriteResult, ApiError> {
         for write in &self.writes {
             if write.new.is_none() {
                 continue;
             }
-            let index = write.apply(api).await.map_err(|error| ApiError {
-                message: format!("failed to write the variable {}: {}", write.path, error.message),
-                ..error
-            })?;
-            written.push((write, index));
+            let action = format!("write the variable {}", write.path);
+            written.push((write, write.apply(api).await.map_err(|error| error.during(&action))?));
         }
         let text = json!({ "Source": self.conversion.text, "Format": "hcl2" });
         let body = json!({
@@ -455,8 +449,7 @@ impl Plan {
             "EnforceIndex": true,
             "JobModifyIndex": self.dry_run.job_modify_index,
         });
-        let result = api.call(Method::Put, "/v1/jobs", &[], &body).await;
-        result.and_then(decode).map_err(|error| {
+        api.send(v1::register_job().body(&body)).await.map_err(|error| {
             let is_conflict = Refusal::of(&error.message) == Some(Refusal::IndexConflict);
             let cause = if is_conflict { "another command changed it" } else { &error.message };
             ApiError { message: format!("failed to submit the job: {cause}"), ..error }

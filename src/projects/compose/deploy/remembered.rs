@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use stead_model::project::{DESCRIPTION, PROJECT_META};
+use stead_api_client::v1;
+use stead_model::Job;
+use stead_model::project::{DESCRIPTION, PROJECT_META, directory};
 
-use super::api::{Namespace, failed_to, unexpected};
+use super::api::{Namespace, unexpected};
 use super::{Api, Error};
 use crate::convert::Options;
 
@@ -15,25 +17,31 @@ pub async fn remembered<A: Api>(
     namespace: &str,
     project: &str,
 ) -> Result<Option<Options>, Error> {
-    let (api, path) = (Namespace { api, name: namespace }, format!("/v1/job/{project}"));
-    let stored = api.get::<Value>(&path, &[], &[404]).await.map_err(failed_to("read the job"))?;
-    stored.map(|stored| options_of(&stored, project)).transpose()
+    let (_, stored) = read_job(&Namespace::new(api, namespace), project).await?;
+    stored.as_ref().map(options_of).transpose()
+}
+
+/// Reads a job. Its JSON, which is null without a job, keeps the unknown fields for a submission.
+pub(super) async fn read_job(api: &Namespace<'_>, id: &str) -> Result<(Value, Option<Job>), Error> {
+    let json = api.get(v1::job(id).json(), &[404], "read the job").await?.unwrap_or_default();
+    let job = (!json.is_null()).then(|| decode_job(&json)).transpose()?;
+    Ok((json, job))
+}
+
+/// Decodes a job as a submission, so without its version.
+pub(super) fn decode_job(json: &Value) -> Result<Job, Error> {
+    let decoded = stead_api::job::Job::decode(json.clone());
+    // The priority is not used.
+    Ok(decoded.map_err(|error| Error::Failed(unexpected(&error)))?.0.canonical(50))
 }
 
 /// Fails if the stored job is not a project.
-pub(super) fn options_of(stored: &Value, project: &str) -> Result<Options, Error> {
-    if stored["Meta"].get(PROJECT_META).is_none() {
-        return Err(Error::refused(
-            format!("the job `{project}` exists, and is not a Compose project"),
-            "give the project another name, or delete that job",
-        ));
+pub(super) fn options_of(job: &Job) -> Result<Options, Error> {
+    if !job.meta.contains_key(PROJECT_META) {
+        let message = format!("the job `{}` exists, and is not a Compose project", job.id);
+        return Err(Error::refused(message, "give the project another name, or delete that job"));
     }
-    let decoded = stead_api::job::Job::decode(stored.clone());
-    let (job, _) = decoded.map_err(|error| Error::Failed(unexpected(&error)))?;
-    let description = stored["UI"]["Description"].as_str().unwrap_or_default();
-    let directory = description.strip_prefix(DESCRIPTION).map(PathBuf::from);
-    // The priority is not used.
-    Ok(Options { directory, ..Options::of_job(&job.canonical(50)) })
+    Ok(Options { directory: directory(job).map(PathBuf::from), ..Options::of_job(job) })
 }
 
 /// Records the directory in `job`. A pasted file has none, and keeps that of the stored job.

@@ -1,9 +1,10 @@
 //! Refuses a project that would take a port or a host name from the sites of other jobs.
 
+use stead_api_client::v1;
 use stead_view::{IngressRoute, IngressStatus, JobPlan};
 
-use super::api::{Namespace, failed_to};
-use super::{Api, Error, Request};
+use super::api::Namespace;
+use super::{Error, Request};
 use crate::convert::Domain;
 
 /// Part of the warning about a job that takes a port from the ingress.
@@ -12,8 +13,8 @@ const ENTRY_POINT_WARNING: &str = " is an entry point of the ingress";
 const MAX_NAMED_SITES: usize = 5;
 
 /// Checks against the routes that the token may read. The servers protect other namespaces.
-pub(super) async fn check<A: Api>(
-    api: &Namespace<'_, A>,
+pub(super) async fn check(
+    api: &Namespace<'_>,
     dry_run: &JobPlan,
     project: &str,
     request: &Request,
@@ -22,9 +23,8 @@ pub(super) async fn check<A: Api>(
     if ports.is_empty() && request.exposure.domains.is_empty() {
         return Ok(());
     }
-    let (everywhere, query) = (Namespace { api: api.api, name: "*" }, [("brief", "true")]);
-    let status = everywhere.get::<IngressStatus>("/v1/ingress/status", &query, &[403]).await;
-    let mut others = status.map_err(failed_to("read the routes"))?.unwrap_or_default().routes;
+    let status = v1::ingress().with("brief", "true").namespace("*").read_as::<IngressStatus>();
+    let mut others = api.get(status, &[403], "read the routes").await?.unwrap_or_default().routes;
     others.retain(|route| route.namespace != api.name || route.job_id != project);
     for domain in &request.exposure.domains {
         let Some(route) = others.iter().find(|route| serves(route, domain)) else { continue };

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use stead_model::{Job, Service};
 use stead_routes::Settings;
 use stead_routes::routes::Source;
 
-use super::groups::list;
+use super::groups::tasks;
 use crate::catalog::{HEADER_KEY, LOGIN_KEY};
 use crate::{Diagnostic, Location};
 
@@ -24,25 +24,18 @@ const RESTRICTIONS: [(&str, &str); 2] = [
     ("ingress.client_cert", "check of client certificates"),
 ];
 
-fn name(object: &Value) -> &str {
-    object["Name"].as_str().unwrap_or_default()
-}
-
-fn tasks(job: &Value) -> impl Iterator<Item = &Value> {
-    list(job, "TaskGroups").iter().flat_map(|group| list(group, "Tasks"))
-}
-
 /// Returns the service blocks of a job, each with the name of its group or task.
-fn services(job: &Value) -> impl Iterator<Item = (&str, &Value)> {
-    let owners = list(job, "TaskGroups").iter().chain(tasks(job));
-    owners.flat_map(|owner| list(owner, "Services").iter().map(move |it| (name(owner), it)))
+fn services(job: &Job) -> impl Iterator<Item = (&String, &Service)> {
+    let groups = job.task_groups.iter().map(|it| (&it.name, &it.services));
+    let owners = groups.chain(tasks(job).map(|it| (&it.name, &it.services)));
+    owners.flat_map(|(name, services)| services.iter().map(move |it| (name, it)))
 }
 
-fn tags(service: &Value) -> impl Iterator<Item = &str> {
-    list(service, "Tags").iter().filter_map(Value::as_str)
+fn tags(service: &Service) -> impl Iterator<Item = &str> {
+    service.tags.iter().map(String::as_str)
 }
 
-fn has_option(service: &Value, key: &str) -> bool {
+fn has_option(service: &Service, key: &str) -> bool {
     let is_off =
         |value: &str| matches!(value.trim().to_ascii_lowercase().as_str(), "false" | "f" | "0");
     let mut pairs = tags(service).filter_map(|tag| tag.split_once('='));
@@ -50,15 +43,15 @@ fn has_option(service: &Value, key: &str) -> bool {
 }
 
 /// Returns the services with an open route, if the service or the route had a login.
-pub(super) fn lost_logins(job: &Value, stored: &Value) -> BTreeSet<String> {
-    let has_domain = |it: &Value| tags(it).any(|tag| tag.starts_with("ingress="));
+pub(super) fn lost_logins(job: &Job, stored: &Job) -> BTreeSet<String> {
+    let has_domain = |it: &Service| tags(it).any(|tag| tag.starts_with("ingress="));
     let mut found = lost_option(job, stored, "ingress.login");
     found.extend(lost_by(job, stored, |it| has_domain(it) && guards_domains(it), guards_domains));
     found
 }
 
 /// Whether a domain of the service has a login, or may get a restriction from Traefik's labels.
-fn guards_domains(service: &Value) -> bool {
+fn guards_domains(service: &Service) -> bool {
     let counts = |tag: &&str| {
         ["traefik.", "ingress.login", "ingress.public"].iter().any(|it| tag.starts_with(it))
     };
@@ -69,15 +62,15 @@ fn guards_domains(service: &Value) -> bool {
     routes.info.iter().any(|it| it.error.is_some() || !it.middlewares.is_empty())
 }
 
-fn lost_option(job: &Value, stored: &Value, key: &str) -> BTreeSet<String> {
+fn lost_option(job: &Job, stored: &Job, key: &str) -> BTreeSet<String> {
     lost_by(job, stored, |it| has_option(it, key), |it| has_option(it, key))
 }
 
 fn lost_by(
-    job: &Value,
-    stored: &Value,
-    had: impl Fn(&Value) -> bool,
-    has: impl Fn(&Value) -> bool,
+    job: &Job,
+    stored: &Job,
+    had: impl Fn(&Service) -> bool,
+    has: impl Fn(&Service) -> bool,
 ) -> BTreeSet<String> {
     let protected: Vec<_> = services(stored).filter(|it| had(it.1)).collect();
     let mut lost = BTreeSet::new();
@@ -87,16 +80,16 @@ fn lost_by(
         let was_protected = |route: &str| {
             protected
                 .iter()
-                .any(|it| name(it.1) == name(service) || tags(it.1).any(|tag| tag == route))
+                .any(|it| it.1.name == service.name || tags(it.1).any(|tag| tag == route))
         };
         if routes.any(was_protected) {
-            lost.insert(owner.to_owned());
+            lost.insert(owner.clone());
         }
     }
     lost
 }
 
-pub(super) fn warnings(job: &Value, stored: &Value) -> Vec<Diagnostic> {
+pub(super) fn warnings(job: &Job, stored: &Job) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for service in lost_logins(job, stored) {
         let message =
@@ -113,10 +106,10 @@ pub(super) fn warnings(job: &Value, stored: &Value) -> Vec<Diagnostic> {
         }
     }
     for old in tasks(stored) {
-        let Some(new) = tasks(job).find(|task| name(task) == name(old)) else { continue };
+        let Some(new) = tasks(job).find(|task| task.name == old.name) else { continue };
         for (key, setting) in SETTINGS {
-            if old["Meta"][key].is_string() && new["Meta"][key].is_null() {
-                let message = format!("`{}` loses its {setting}", name(old));
+            if old.meta.contains_key(key) && !new.meta.contains_key(key) {
+                let message = format!("`{}` loses its {setting}", old.name);
                 let key = key.replace('_', "-");
                 let hint =
                     format!("to keep it, copy `x-{key}` or `{HEADER_KEY}` from the previous file");
@@ -132,12 +125,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::deploy::remembered::decode_job;
 
     #[test]
     fn a_lost_restriction_gets_a_warning() {
         let job = |tag: &str| {
             let service = json!({"Name": "web", "Tags": ["ingress=a.test", tag]});
-            json!({"TaskGroups": [{"Name": "web", "Services": [service]}]})
+            decode_job(&json!({"TaskGroups": [{"Name": "web", "Services": [service]}]})).unwrap()
         };
         for (old, new, count) in [
             ("ingress.private=true", "", 1),

@@ -5,16 +5,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize as _;
 use serde_json::{Value, json};
-use stead_model::TaskState;
+use stead_api::diff::DiffType;
+use stead_api_client::v1::AllocTasks;
 use stead_model::allocation::TaskPhase;
 use stead_model::container::{self, CREATE_META};
 use stead_model::handover::OVERLAP_META;
 use stead_model::project::COMPLETION_META;
 use stead_model::startup::{self, START_META};
+use stead_model::{ClientStatus, DesiredStatus};
 use stead_view::JobPlan;
 
+use super::differences::Diff;
 use super::groups::{RECREATED_META, list, list_mut, name, set_meta};
 use super::{Change, Choices};
 use crate::Project;
@@ -48,17 +50,12 @@ impl Target {
 
     /// Whether the container of `service` in this entry of the allocation list is yet to be started.
     pub fn awaits_start(&self, alloc: &Value, service: &str) -> bool {
-        self.has_requests()
-            && run(alloc, service).is_some_and(|(id, _)| self.requested.contains(&id))
+        let is_requested = |alloc: AllocTasks| {
+            let state = alloc.task_states.get(service);
+            state.is_some_and(|it| self.requested.contains(&startup::run_id(&alloc.id, it)))
+        };
+        self.has_requests() && stead_api::decode::from_value(alloc.clone()).is_ok_and(is_requested)
     }
-}
-
-/// Returns the ID and the state of a task's current run, without its events.
-fn run(alloc: &Value, task: &str) -> Option<(String, TaskState)> {
-    let mut fields = alloc["TaskStates"][task].as_object()?.clone();
-    fields.remove("Events");
-    let state = TaskState::deserialize(Value::Object(fields)).ok()?;
-    Some((startup::run_id(alloc["ID"].as_str()?, &state), state))
 }
 
 /// The inputs of [`Self::add_to`].
@@ -68,8 +65,9 @@ pub(super) struct Starts<'a> {
     pub(super) selected: &'a BTreeSet<String>,
     pub(super) stored: &'a Value,
     /// The list of the stored job's allocations.
-    pub(super) allocs: &'a [Value],
+    pub(super) allocs: &'a [AllocTasks],
     pub(super) dry_run: &'a JobPlan,
+    pub(super) diff: &'a Diff,
     pub(super) now: i64,
 }
 
@@ -84,7 +82,10 @@ impl Starts<'_> {
         let mut targets = self.add_requests(&mut edited, changes);
         let is_rerun = |group: &Value, task: &Value| {
             task["Meta"][COMPLETION_META] == "required"
-                && self.last_allocs(name(group)).iter().all(|it| it["ClientStatus"] == "running")
+                && self
+                    .last_allocs(name(group))
+                    .iter()
+                    .all(|it| it.client_status == ClientStatus::Running)
         };
         let has_only_reruns = list(job, "TaskGroups").iter().all(|group| {
             let mut requested = list(group, "Tasks")
@@ -92,10 +93,11 @@ impl Starts<'_> {
                 .filter(|it| targets.get(name(it)).is_some_and(Target::has_requests));
             requested.all(|task| is_rerun(group, task))
         });
-        let is_unchanged = self.dry_run.diff["Type"] == "None"
-            && changes.values().all(|it| *it == Change::Unchanged);
+        let is_unchanged =
+            self.diff.kind == DiffType::None && changes.values().all(|it| *it == Change::Unchanged);
         // A container that still waits for a one-shot must not start before the new run.
-        let is_settled = self.allocs.iter().all(|alloc| alloc["ClientStatus"] != "pending");
+        let is_settled =
+            self.allocs.iter().all(|alloc| alloc.client_status != ClientStatus::Pending);
         if self.choices.caller_reruns
             && !self.choices.no_start
             && is_unchanged
@@ -183,22 +185,21 @@ impl Starts<'_> {
     }
 
     /// Returns the allocation of each replica that runs, or else its last one.
-    fn last_allocs(&self, group: &str) -> Vec<&Value> {
-        let mut own: Vec<&Value> =
-            self.allocs.iter().filter(|it| it["TaskGroup"] == group).collect();
-        own.sort_by_key(|alloc| (alloc["DesiredStatus"] == "run", alloc["CreateIndex"].as_u64()));
-        let last: BTreeMap<&str, &Value> = own.into_iter().map(|it| (name(it), it)).collect();
+    fn last_allocs(&self, group: &str) -> Vec<&AllocTasks> {
+        let mut own: Vec<_> = self.allocs.iter().filter(|it| it.task_group == group).collect();
+        own.sort_by_key(|it| (it.desired_status == DesiredStatus::Run, it.create_index));
+        let last: BTreeMap<_, _> = own.into_iter().map(|it| (&it.name, it)).collect();
         last.into_values().collect()
     }
 }
 
 /// Adds the runs to end to `target`, and returns the change that this is.
-fn request(target: &mut Target, service: &str, allocs: &[&Value], restarts: bool) -> Change {
+fn request(target: &mut Target, service: &str, allocs: &[&AllocTasks], restarts: bool) -> Change {
     let mut change = Change::Unchanged;
     for alloc in allocs {
-        let Some((id, state)) = run(alloc, service) else { continue };
+        let Some(state) = alloc.task_states.get(service) else { continue };
         let (is_wanted, is_held) =
-            (alloc["DesiredStatus"] == "run", container::is_held_down(&state));
+            (alloc.desired_status == DesiredStatus::Run, container::is_held_down(state));
         if is_wanted && restarts && state.state == TaskPhase::Running {
             change = Change::Update;
         } else if is_wanted && (is_held || state.failed) {
@@ -207,7 +208,7 @@ fn request(target: &mut Target, service: &str, allocs: &[&Value], restarts: bool
             continue;
         }
         // This includes a stopped allocation, whose successor would inherit its hold.
-        target.requested.insert(id);
+        target.requested.insert(startup::run_id(&alloc.id, state));
     }
     change
 }

@@ -8,31 +8,25 @@ use serde_json::Value;
 use stead_model::Job;
 use stead_model::user_namespace::{Decision, Exemption, META, Setting, decide, exemption};
 
-use super::api::{Namespace, failed_to};
-use super::groups::list;
-use super::{Api, Choices, Error, Request};
+use super::Error;
+use super::api::Namespace;
+use super::groups::tasks;
 use crate::convert::user_namespace::{DEFAULT_META, KEY, choice};
 use crate::project::Extension;
 use crate::record::UserNamespaces;
-use crate::{Diagnostic, Location, Project};
+use crate::{Diagnostic, Location, Project, calls};
 
 /// Returns `None` if the server predates user namespaces.
-pub(super) async fn read<A: Api>(
-    api: &Namespace<'_, A>,
+pub(super) async fn read(
+    api: &Namespace<'_>,
     node: Option<&str>,
 ) -> Result<Option<UserNamespaces>, Error> {
-    let query = [("node", node.unwrap_or_default())];
-    let found = api.get("/v1/projects/user-namespaces", &query, &[404, 405]).await;
-    found.map_err(failed_to("read the support for user namespaces"))
+    let call = calls::user_namespaces().with("node", node.unwrap_or_default());
+    api.get(call, &[404, 405], "read the support for user namespaces").await
 }
 
-fn decoded(job: &Value) -> Option<Job> {
-    // The priority is not used.
-    Some(stead_api::job::Job::decode(job.clone()).ok()?.0.canonical(50))
-}
-
-fn setting_of(job: &Value) -> Option<Setting> {
-    Setting::parse(job["Meta"][META].as_str()?).ok()
+fn setting_of(job: &Job) -> Option<Setting> {
+    Setting::parse(job.meta.get(META)?).ok()
 }
 
 fn set_default(project: &mut Project, value: Value) {
@@ -40,67 +34,54 @@ fn set_default(project: &mut Project, value: Value) {
     entry.or_insert_with(|| Extension { value, ..Extension::default() });
 }
 
-/// Gives the project the default of its `stored` job, unless that is null.
-pub(super) fn inherit(project: &mut Project, stored: &Value) {
-    let mut tasks = list(stored, "TaskGroups").iter().flat_map(|group| list(group, "Tasks"));
+/// Gives the project the default of its `stored` job, if it has one.
+pub(super) fn inherit(project: &mut Project, stored: Option<&Job>) {
+    let Some(job) = stored else { return };
+    let mut modes = tasks(job).filter_map(|it| it.config.as_ref()?.get("userns_mode"));
     // Only a job from `compose convert` has a mode and no setting.
-    let is_converted =
-        setting_of(stored).is_none() && tasks.any(|it| it["Config"]["userns_mode"].is_string());
-    if !stored.is_null() && !is_converted {
-        set_default(project, stored["Meta"][DEFAULT_META].clone());
+    if setting_of(job).is_some() || !modes.any(Value::is_string) {
+        set_default(project, job.meta.get(DEFAULT_META).cloned().into());
     }
 }
 
-/// Gives the project its default. `stored` is its job, or null.
-pub(super) fn resolve(project: &mut Project, stored: &Value, support: Option<&UserNamespaces>) {
+/// Gives the project its default. `stored` is its job.
+pub(super) fn resolve(
+    project: &mut Project,
+    stored: Option<&Job>,
+    support: Option<&UserNamespaces>,
+) {
     inherit(project, stored);
-    if stored.is_null() {
+    if stored.is_none() {
         let default = support.map(|it| if it.is_default { Setting::Auto } else { Setting::Off });
         set_default(project, default.map(Setting::as_str).into());
     }
 }
 
-/// Fails if a new setting would replace services that the request leaves alone.
-pub(super) fn check_scope(
-    project: &Project,
-    stored: &Value,
-    request: &Request,
-    choices: &Choices,
-) -> Result<(), Error> {
-    let is_partial = choices.no_recreate || !request.services.is_empty();
-    if is_partial && !stored.is_null() && choice(project) != setting_of(stored) {
-        return Err(Error::refused(
-            format!("`{KEY}` has changed, which replaces every service"),
-            "run `stead compose up` without a service name or `-no-recreate`",
-        ));
-    }
-    Ok(())
+/// Whether the project has another setting than its `stored` job.
+pub(super) fn has_changed(project: &Project, stored: Option<&Job>) -> bool {
+    stored.is_some_and(|job| choice(project) != setting_of(job))
 }
 
-/// Whether a service of the `stored` job is exempt because of another one.
-pub(super) fn has_exempt_peer(stored: &Value, service: &str) -> bool {
-    decoded(stored).is_some_and(|job| {
-        let mut groups = job.task_groups.iter();
-        let found = groups.find_map(|group| exemption(&job, group, group.task(service)?));
-        matches!(found, Some(Exemption::Peer(_)))
-    })
+/// Whether a service of the job is exempt because of another one.
+pub(super) fn has_exempt_peer(job: &Job, service: &str) -> bool {
+    let found = job.task_groups.iter().find_map(|it| exemption(job, it, it.task(service)?));
+    matches!(found, Some(Exemption::Peer(_)))
 }
 
 /// Returns a warning for each cause of a missing namespace. Fails if a service could not start.
 pub(super) fn review(
     project: &Project,
-    job: &Value,
-    stored: &Value,
+    job: &Job,
+    stored: Option<&Job>,
     support: Option<&UserNamespaces>,
 ) -> Result<Vec<Diagnostic>, Error> {
-    let Some(job) = decoded(job) else { return Ok(Vec::new()) };
     let obstacle = support
         .map_or(Some("the server has an older version of stead"), |it| it.obstacle.as_deref());
     let (mut found, top, mut is_wanted) = (Vec::new(), Location::default(), false);
     for group in &job.task_groups {
         for task in &group.tasks {
             let name = &task.name;
-            match (decide(&job, group, task), obstacle) {
+            match (decide(job, group, task), obstacle) {
                 (Decision::Required, Some(cause)) => {
                     return Err(Error::refused(
                         format!("`{name}` requires a user namespace, but {cause}"),
@@ -121,7 +102,8 @@ pub(super) fn review(
         let message = format!("the project runs without a user namespace, because {cause}");
         found.push(Diagnostic::warning(&top, message));
     }
-    if setting_of(stored).unwrap_or_default() != Setting::Off && Setting::of(&job) == Setting::Off {
+    let before = stored.and_then(setting_of).unwrap_or_default();
+    if before != Setting::Off && Setting::of(job) == Setting::Off {
         let message = "the project loses its user namespace: its root becomes the host's root";
         let hint = format!("to keep it, set `{KEY}: auto` at the top level");
         found.push(Diagnostic::warning(&top, message).with_hint(hint));
@@ -143,7 +125,8 @@ mod tests {
         for support in [None, Some(&older)] {
             let warnings = ["off", "auto", "required"].map(|setting| {
                 let job = json!({"ID": "p", "Meta": {META: setting}, "TaskGroups": [group]});
-                review(&Project::default(), &job, &Value::Null, support).ok().map(|it| it.len())
+                let job = crate::deploy::remembered::decode_job(&job).unwrap();
+                review(&Project::default(), &job, None, support).ok().map(|it| it.len())
             });
             assert_eq!(warnings, [Some(0), Some(1), None]);
         }

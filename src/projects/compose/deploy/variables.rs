@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use stead_api::variable::Variable;
+use stead_api_client::v1;
 use stead_model::Items;
 
 use super::api::{Namespace, failed_to};
-use super::groups::{list_mut, set_meta};
-use super::{Api, ApiError, Error, Method};
+use super::groups::{set_meta, tasks_mut};
+use super::{Api, ApiError, Error};
 use crate::convert::{DIGEST_META, SALT_ITEM, values_digest, variable_prefix};
 
 /// A stored variable.
@@ -25,16 +26,24 @@ impl Stored {
     }
 }
 
+/// Lists the variables below `prefix`, or none if the token may not.
+pub(super) async fn list(
+    api: &Namespace<'_>,
+    prefix: &str,
+    action: &str,
+) -> Result<Vec<Variable>, Error> {
+    let call = v1::variables().with("prefix", prefix).read_as();
+    Ok(api.get(call, &[403], action).await?.unwrap_or_default())
+}
+
 /// Reads the variables below the project's prefix that the token may list.
-pub(super) async fn read<A: Api>(
-    api: &Namespace<'_, A>,
+pub(super) async fn read(
+    api: &Namespace<'_>,
     project: &str,
 ) -> Result<BTreeMap<String, Stored>, Error> {
-    let (prefix, failed) = (variable_prefix(project), failed_to("read the project's variables"));
-    let listed = api.get::<Vec<Variable>>("/v1/vars", &[("prefix", &prefix)], &[403]).await;
-    let mut stored = BTreeMap::new();
-    for Variable { path, .. } in listed.map_err(&failed)?.unwrap_or_default() {
-        let variable = api.get::<Variable>(&route(&path), &[], &[404]).await.map_err(&failed)?;
+    let (action, mut stored) = ("read the project's variables", BTreeMap::new());
+    for Variable { path, .. } in list(api, &variable_prefix(project), action).await? {
+        let variable = api.get(v1::variable(&path).read_as(), &[404], action).await?;
         if let Some(Variable { items, modify_index: index, .. }) = variable {
             stored.insert(path, Stored { items: items.unwrap_or_default(), index });
         }
@@ -48,7 +57,7 @@ pub async fn remove_variables<A: Api>(
     namespace: &str,
     project: &str,
 ) -> Result<usize, Error> {
-    let api = Namespace { api, name: namespace };
+    let api = Namespace::new(api, namespace);
     let mut stored = read(&api, project).await?;
     stored.retain(|_, variable| variable.is_managed());
     for (path, variable) in &stored {
@@ -58,23 +67,19 @@ pub async fn remove_variables<A: Api>(
     Ok(stored.len())
 }
 
-fn route(path: &str) -> String {
-    format!("/v1/var/{path}")
-}
-
 /// Writes or deletes a variable whose modify index is `index`, and returns the new index.
-async fn set<A: Api>(
-    api: &Namespace<'_, A>,
+async fn set(
+    api: &Namespace<'_>,
     path: &str,
     items: Option<&Items>,
     index: u64,
 ) -> Result<u64, ApiError> {
-    let (method, body) = match items {
-        Some(items) => (Method::Put, json!({ "Items": items })),
-        None => (Method::Delete, Value::Null),
+    let call = match items {
+        Some(items) => v1::put_variable(path).body(&json!({ "Items": items })).read_as(),
+        None => v1::delete_variable(path).read_as(),
     };
-    match api.call(method, &route(path), &[("cas", &index.to_string())], &body).await {
-        Ok(written) => Ok(written["ModifyIndex"].as_u64().unwrap_or(0)),
+    match api.send::<Variable>(call.with("cas", &index.to_string())).await {
+        Ok(written) => Ok(written.modify_index),
         // The body of a conflict is the variable with its secrets, unless a lease has caused it.
         Err(error) if error.status == Some(409) && error.message.contains('{') => Err(ApiError {
             message: "another command changed it, or the token cannot list it".to_owned(),
@@ -92,8 +97,7 @@ pub(super) fn keep_unsalted(writes: &mut Vec<Write>, job: &mut Value) {
         let digest = values_digest(&new);
         new.0.remove(SALT_ITEM);
         let is_same = old.items == new;
-        let tasks = list_mut(job, "TaskGroups").iter_mut().flat_map(|it| list_mut(it, "Tasks"));
-        for task in tasks.filter(|task| is_same && task["Meta"][DIGEST_META] == digest) {
+        for task in tasks_mut(job).filter(|task| is_same && task["Meta"][DIGEST_META] == digest) {
             set_meta(task, DIGEST_META, "");
         }
         !is_same
@@ -117,16 +121,12 @@ impl Write {
         self.old.as_ref().is_some_and(|old| !old.is_managed() && !old.items.0.iter().all(is_kept))
     }
 
-    pub(super) async fn apply<A: Api>(&self, api: &Namespace<'_, A>) -> Result<u64, ApiError> {
+    pub(super) async fn apply(&self, api: &Namespace<'_>) -> Result<u64, ApiError> {
         set(api, &self.path, self.new.as_ref(), self.old.as_ref().map_or(0, |old| old.index)).await
     }
 
     /// Reverts the write, which has returned `index`.
-    pub(super) async fn undo<A: Api>(
-        &self,
-        api: &Namespace<'_, A>,
-        index: u64,
-    ) -> Result<u64, ApiError> {
+    pub(super) async fn undo(&self, api: &Namespace<'_>, index: u64) -> Result<u64, ApiError> {
         set(api, &self.path, self.old.as_ref().map(|old| &old.items), index).await
     }
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use stead_api_client::v1;
 
 use super::api::{Namespace, failed_to};
 use super::groups::{self, list, name};
-use super::{Api, Error, Method};
+use super::{Api, Error};
 
 /// Scales the named task groups to zero, which keeps their domains and their claims on volumes.
 /// With `deletes`, removes them from the job, which must have another group.
@@ -17,8 +18,8 @@ pub async fn withdraw<A: Api>(
     names: &BTreeSet<String>,
     deletes: bool,
 ) -> Result<(), Error> {
-    let (api, path) = (Namespace { api, name: namespace }, format!("/v1/job/{project}"));
-    let stored = api.get::<Value>(&path, &[], &[404]).await.map_err(failed_to("read the job"))?;
+    let api = Namespace::new(api, namespace);
+    let stored = api.get(v1::job(project).json(), &[404], "read the job").await?;
     let Some(mut job) = stored else { return Ok(()) };
     let mut kept: Vec<Value> = list(&job, "TaskGroups").iter().map(groups::resubmitted).collect();
     kept.retain(|group| !(deletes && names.contains(name(group))));
@@ -28,8 +29,5 @@ pub async fn withdraw<A: Api>(
     job["TaskGroups"] = kept.into();
     groups::drop_absent_dependencies(&mut job);
     let body = json!({ "Job": job, "EnforceIndex": true, "JobModifyIndex": job["JobModifyIndex"] });
-    api.call(Method::Put, "/v1/jobs", &[], &body)
-        .await
-        .map(drop)
-        .map_err(failed_to("submit the job"))
+    api.send(v1::register_job().body(&body)).await.map(drop).map_err(failed_to("submit the job"))
 }

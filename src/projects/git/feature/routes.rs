@@ -11,24 +11,23 @@ use stead_sys::error::ErrorKind;
 use stead_sys::ids;
 use stead_view::git::{Deployment, Log, Repository};
 
-use super::leader::api::Api;
 use super::leader::{is_stopped, resolve_alert};
 use super::record::{self, Record, Request};
 use super::{Git, invalid, node, settings};
 
 pub(super) const ALL: &[Route<Git>] = routes! { |git: Git, r|
-    Get "git/repositories", Namespace(&[ReadJob]), Leader => list(git, r).await;
-    Get "git/repository/*", Namespace(&[ReadJob]), Leader => show(git, r, read(git, r)?).await;
+    Get "git/repositories", Namespace(&[ReadJob]), Leader => list(git, r);
+    Get "git/repository/*", Namespace(&[ReadJob]), Leader => show(git, r, read(git, r)?);
     Put "git/repository/*", Namespace(&[SubmitJob]), Leader
-        => show(git, r, Box::pin(settings::put(git, r)).await?).await;
+        => show(git, r, Box::pin(settings::put(git, r)).await?);
     Delete "git/repository/*", Namespace(&[SubmitJob]), Leader => respond(&remove(git, r).await?);
     Get "git/repository/*/log", Namespace(&[ReadLogs]), Leader => respond(&log(git, r)?);
     Put "git/repository/*/deploy", Namespace(&[SubmitJob]), Leader
-        => show(git, r, deploy(git, r).await?).await;
+        => show(git, r, deploy(git, r).await?);
     Put "git/repository/*/pause", Namespace(&[SubmitJob]), Leader
-        => show(git, r, record::update(git, &find(git, r)?, |it| it.is_paused = true).await?).await;
+        => show(git, r, record::update(git, &find(git, r)?, |it| it.is_paused = true).await?);
     Put "git/repository/*/resume", Namespace(&[SubmitJob]), Leader
-        => show(git, r, resume(git, r).await?).await;
+        => show(git, r, resume(git, r).await?);
     Put "git/repository/*/webhook", Public, Leader => respond(&webhook(git, r).await?);
     Get "git/may-build", Namespace(&[SubmitJob]), Leader => respond(&r.allows(Permission::Management));
     Put "client/git/call", Management, Node => Box::pin(node::serve(git, r.body)).await;
@@ -57,24 +56,20 @@ fn read(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<Record> {
     found.ok_or_else(|| fail(ErrorKind::NotFound, format!("repository {name:?} not found")))
 }
 
-async fn projects(git: &Git) -> NodeApiResult<Vec<Summary>> {
-    Api { git, caller: Caller::root(), namespace: "*".to_owned() }.get("projects?").await
+fn projects(git: &Git) -> NodeApiResult<Vec<Summary>> {
+    stead_project::summaries(&git.store()?, &|_| true)
 }
 
-async fn list(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<FeatureResponse> {
-    let (mut all, projects) = (record::all(&git.store()?)?, projects(git).await?);
+fn list(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<FeatureResponse> {
+    let (mut all, projects) = (record::all(&git.store()?)?, projects(git)?);
     all.retain(|record| request.includes_namespace(&record.namespace));
     all.sort_by_key(Record::project_key);
     let described = all.into_iter().map(|record| describe(git, request, record, &projects));
     respond(&described.collect::<NodeApiResult<Vec<_>>>()?)
 }
 
-async fn show(
-    git: &Git,
-    request: FeatureRequest<'_>,
-    record: Record,
-) -> NodeApiResult<FeatureResponse> {
-    respond(&describe(git, request, record, &projects(git).await?)?)
+fn show(git: &Git, request: FeatureRequest<'_>, record: Record) -> NodeApiResult<FeatureResponse> {
+    respond(&describe(git, request, record, &projects(git)?)?)
 }
 
 fn describe(

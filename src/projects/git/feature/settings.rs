@@ -2,18 +2,19 @@
 
 use std::{fs, io};
 
+use stead_api_client::v1;
 use stead_compose::convert::Domain;
 use stead_feature::{Caller, decode, fail};
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Secret;
+use stead_project::{UserApi, is_valid_name};
 use stead_sys::command::command;
 use stead_sys::error::ErrorKind;
 use stead_sys::ids;
 use stead_sys::tasks::blocking;
 use stead_view::git::Change;
 
-use super::leader::api::Api;
 use super::leader::project;
 use super::record::{self, Record, Request};
 use super::routes::{find, namespace};
@@ -32,14 +33,14 @@ pub(super) async fn put(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult
     let _changing = git.changing.lock().await;
     let mut record = if change.is_new { new(git, request)? } else { find(git, request)? };
     let caller = authorize(git, request, &mut record)?;
-    let api = Api::new(git, caller, &record);
-    let existing = api.project(&record.name, "").await?;
+    let api = UserApi::new(git, caller, &record.namespace);
+    let existing = api.project(&record.name, &[]).await?;
     if existing.is_some() && (change.values.is_some() || change.domains.is_some()) {
         return Err(invalid("the project exists; hint: change its values and domains there"));
     }
     apply(&mut record, &change).map_err(invalid)?;
     if change.is_new {
-        api.get::<serde_json::Value>(&format!("namespace/{}?", record.namespace)).await?;
+        api.send(v1::namespace(&record.namespace)).await?;
         if let Some(view) = &existing {
             project::check_source(view, Some(&record.remote.url))?;
         }
@@ -79,10 +80,7 @@ pub(super) fn authorize(
 fn new(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<Record> {
     let (name, namespace) = (request.id(), namespace(request));
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    if name.len() > MAX_NAME_BYTES
-        || !name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        || !name.chars().all(|c| is_allowed(c) && !c.is_ascii_uppercase())
-    {
+    if name.len() > MAX_NAME_BYTES || !is_valid_name(name) {
         return Err(invalid(
             "invalid name: expected up to 63 lower-case letters, digits, `-` and `_`",
         ));

@@ -18,7 +18,7 @@ use crate::{Projects, apply, control, delete, plan, read, user_namespace};
 
 pub(crate) const ALL: &[Route<Projects>] = routes! { |cx: Projects, r|
     Get "projects", Namespace(&[ListJobs, ReadJob]), State
-        => respond(&read::list(&cx.cx.store()?, &r)?);
+        => respond(&read::summaries(&cx.cx.store()?, &|it| r.includes_namespace(it))?);
     Get "projects/user-namespaces", Namespace(&[ReadJob]), State
         => respond(&user_namespace::support(&cx.cx.store()?.0.state(), r.param("node")));
     Get "project/*/versions", Namespace(&[ReadJob]), State

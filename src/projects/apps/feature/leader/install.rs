@@ -3,18 +3,17 @@
 
 use std::sync::Arc;
 
-use http::Method;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use stead_compose::calls;
 use stead_compose::catalog::{Install, Review, RiskKind};
-use stead_compose::record::{Applied, Definition, Edit, Preview, Problem, View};
+use stead_compose::record::{Applied, Definition, Edit, Preview, Problem};
 use stead_compose::stored::retag::retag;
-use stead_feature::calls::{json_body, read_json};
 use stead_feature::{Caller, decode, fail, now};
-use stead_http::Body;
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{JobKey, project};
+use stead_project::{UserApi, is_valid_name};
 use stead_sys::error::ErrorKind;
 use stead_sys::ids::uuid;
 use stead_sys::tasks::cpu_bound;
@@ -31,8 +30,7 @@ const MAX_NAME_BYTES: usize = 63;
 /// An installation before its values are generated.
 struct Draft<'a> {
     apps: &'a Apps,
-    caller: Caller,
-    namespace: String,
+    api: UserApi<'a>,
     request: Install,
     entry: Entry,
     /// The deleted project of this name. It has values only if it came from the same entry.
@@ -43,8 +41,7 @@ pub(crate) async fn plan(apps: &Arc<Apps>, request: &FeatureRequest<'_>) -> Node
     let draft = Draft::read(apps, request).await?;
     let seed = apps.seed.lock().await.get_or_insert_with(new_seed).clone();
     let (edit, mut review) = draft.prepare(&seed).await?;
-    let body = draft.call(Method::PUT, "/plan?", json_body(&edit)).await?;
-    let mut preview: Preview = read_json(body).await?;
+    let mut preview = draft.api.send(calls::plan_project(&draft.request.name).body(&edit)).await?;
     preview.warnings.append(&mut review.preview.warnings);
     Ok(Review { preview, ..review })
 }
@@ -64,9 +61,8 @@ pub(crate) async fn apply(
         };
         return Err(fail(ErrorKind::Conflict, text));
     }
-    let body = draft.call(Method::PUT, "?", json_body(&edit)).await?;
+    let mut applied = draft.api.send(calls::edit_project(&draft.request.name).body(&edit)).await?;
     *seed = None;
-    let mut applied: Applied = read_json(body).await?;
     applied.warnings.extend(review.preview.warnings);
     Ok(applied)
 }
@@ -76,11 +72,7 @@ fn new_seed() -> String {
 }
 
 fn check_name(name: &str) -> NodeApiResult<()> {
-    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    if name.len() <= MAX_NAME_BYTES
-        && name.starts_with(is_plain)
-        && name.chars().all(|c| is_plain(c) || c == '-' || c == '_')
-    {
+    if name.len() <= MAX_NAME_BYTES && is_valid_name(name) {
         return Ok(());
     }
     Err(invalid(format!(
@@ -98,15 +90,15 @@ impl<'a> Draft<'a> {
         }
         check_name(&request.name)?;
         let namespace = match from.param("namespace") {
-            "" => "default".to_owned(),
+            "" => "default",
             "*" => return Err(invalid("an app needs one namespace, not `*`".to_owned())),
-            other => other.to_owned(),
+            other => other,
         };
-        let mut draft =
-            Self { apps, caller: Caller::of(from), namespace, request, entry, deleted: None };
-        let key = JobKey::new(draft.namespace.as_str(), draft.request.name.as_str());
+        let api = UserApi::new(&apps.cx, Caller::of(from), namespace);
+        let mut draft = Self { apps, api, request, entry, deleted: None };
+        let key = JobKey::new(namespace, draft.request.name.as_str());
         let has_job = apps.cx.server()?.state().job(&key).is_some();
-        if has_job || draft.view("?").await?.is_some() {
+        if has_job || draft.view(&[]).await?.is_some() {
             let text = format!(
                 "a project or job named `{}` exists; hint: choose another name",
                 draft.request.name
@@ -114,27 +106,15 @@ impl<'a> Draft<'a> {
             return Err(fail(ErrorKind::Conflict, text));
         }
         // Another entry must not receive the old passwords.
-        draft.deleted = draft.view("?deleted=true&").await?;
+        draft.deleted = draft.view(&["deleted"]).await?;
         if draft.deleted.as_ref().is_some_and(|it| it.source == draft.entry.source()) {
-            draft.deleted = draft.view("?deleted=true&reveal=true&").await?;
+            draft.deleted = draft.view(&["deleted", "reveal"]).await?;
         }
         Ok(draft)
     }
 
-    /// Calls a route of the project. `suffix` ends where a query parameter can follow.
-    async fn call(&self, method: Method, suffix: &str, body: Body) -> NodeApiResult<Body> {
-        let namespace: String =
-            url::form_urlencoded::byte_serialize(self.namespace.as_bytes()).collect();
-        let path = format!("project/{}{suffix}namespace={namespace}", self.request.name);
-        Box::pin(self.apps.cx.call_api_as(&self.caller, method, &path, body)).await
-    }
-
-    async fn view(&self, query: &str) -> NodeApiResult<Option<Definition>> {
-        match self.call(Method::GET, query, Body::empty()).await {
-            Ok(body) => Ok(Some(read_json::<View>(body).await?.definition)),
-            Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+    async fn view(&self, flags: &[&str]) -> NodeApiResult<Option<Definition>> {
+        Ok(self.api.project(&self.request.name, flags).await?.map(|view| view.definition))
     }
 
     fn examine(&self, definition: &Definition) -> NodeApiResult<Findings> {
@@ -144,7 +124,7 @@ impl<'a> Draft<'a> {
 
     fn existing_volume(&self, found: &Findings) -> NodeApiResult<Option<String>> {
         let state = self.apps.cx.server()?.state();
-        let mut names = state.host_volumes(&self.namespace).map(|volume| volume.name);
+        let mut names = state.host_volumes(&self.api.namespace).map(|volume| volume.name);
         // A new project would replace the record with the passwords for any kept volume.
         let prefix = format!("{}_", self.request.name);
         let is_kept = |name: &str| self.deleted.is_some() && name.starts_with(&prefix);
@@ -154,7 +134,7 @@ impl<'a> Draft<'a> {
     /// Lists the networks that other jobs are in. `a_b_c` can belong to the projects `a` and `a_b`.
     fn add_shared_networks(&self, found: &mut Findings) -> NodeApiResult<()> {
         let state = self.apps.cx.server()?.state();
-        for job in state.jobs().filter(|job| job.namespace == self.namespace) {
+        for job in state.jobs().filter(|job| job.namespace == self.api.namespace) {
             for name in job.task_groups.iter().flat_map(|group| project::networks(job, group)) {
                 if found.networks.contains(&name) {
                     found.add(RiskKind::SharedNetwork, "", &format!("{name}, with {}", job.id));
@@ -212,9 +192,7 @@ impl<'a> Draft<'a> {
         let mut found = Box::pin(initial_tags(&self.apps.cx, &project, node.as_deref())).await?;
         // A version that the user has entered stays.
         let is_chosen = |key: &String, value: &String| {
-            let mut inputs = self.entry.header.inputs.iter();
-            values.0.get(key) == Some(value)
-                && !inputs.any(|it| it.name == *key && it.default.as_ref() == Some(value))
+            values.0.get(key) == Some(value) && !self.entry.is_default(key, value)
         };
         if let Some(mut resolved) = cpu_bound(|| retag(name, definition, &found.tags)) {
             let old = std::mem::take(&mut definition.values.0);
@@ -238,8 +216,8 @@ impl<'a> Draft<'a> {
 
     async fn prepare(&self, seed: &str) -> NodeApiResult<(Edit, Review)> {
         let Self { entry, request, .. } = self;
-        let identity = json!([self.namespace, request.name, entry.source(), entry.files]);
-        let seed = Sha256::digest(json!([seed, self.caller.grant(), identity]).to_string());
+        let identity = json!([self.api.namespace, request.name, entry.source(), entry.files]);
+        let seed = Sha256::digest(json!([seed, self.api.caller.grant(), identity]).to_string());
         let define = || entry.define(request, &mut Generator::new(seed.into(), now()));
         let mut definition = cpu_bound(define).map_err(invalid)?;
         let (warnings, needs_review) = match cpu_bound(|| self.respect_data(&mut definition))? {

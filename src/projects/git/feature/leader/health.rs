@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use http::Method;
-use stead_feature::calls::read;
+use stead_api_client::v1;
 use stead_feature::{Context, Store, fail};
-use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
 use stead_model::allocation::TaskPhase;
 use stead_model::fault::is_crash_loop;
@@ -151,10 +149,8 @@ fn suspects(state: &State, keys: &[JobKey], since: Index) -> Vec<(String, String
 }
 
 async fn tail(run: &Run<'_>, alloc: &str, task: &str, stream: &str) -> NodeApiResult<String> {
-    let task = super::jobs::escape(task);
-    let path = format!(
-        "client/fs/logs/{alloc}?task={task}&type={stream}&origin=end&offset=1500&plain=true"
-    );
-    let bytes = read(run.api()?.send(Method::GET, &path, Body::empty()).await?).await?;
+    let end = [("origin", "end"), ("offset", "1500"), ("plain", "true")];
+    let call = v1::logs(alloc).with("task", task).with("type", stream).query(&end);
+    let bytes = run.api()?.bytes(call).await?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }

@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use stead_api_client::v1;
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::reason::WarningKind;
 use stead_model::{JobKey, JobType};
 use stead_operation::feature::jobs;
+use stead_sys::error::ErrorKind;
 use stead_sys::tasks::cpu_bound;
+use stead_view::{DiffHeader, JobPlan};
 
 use super::health;
 use super::run::Run;
@@ -19,10 +21,6 @@ use crate::feature::invalid;
 use crate::feature::record::{self, JOB_META};
 use crate::fetch::Checkout;
 use crate::source;
-
-pub(super) fn escape(text: &str) -> String {
-    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
-}
 
 pub(super) async fn apply(
     run: &mut Run<'_>,
@@ -65,14 +63,11 @@ pub(super) async fn apply(
         let key = run.record.job_key(id);
         let index = run.store.0.state().job(&key).map_or(0, |job| job.job_modify_index);
         if request["JobModifyIndex"] != index {
-            return Err(fail(
-                stead_sys::error::ErrorKind::Unavailable,
-                format!("{id} was changed meanwhile"),
-            ));
+            return Err(fail(ErrorKind::Unavailable, format!("{id} was changed meanwhile")));
         }
         run.protect(std::slice::from_ref(id)).await?;
         run.log(&format!("Registering {id}")).await;
-        run.api()?.put::<Value>("jobs?", request).await?;
+        run.api()?.send(v1::register_job().body(request)).await?;
     }
     Ok(())
 }
@@ -94,7 +89,7 @@ async fn plan(
     {
         return Err(invalid("the job is in another region; hint: add the repository there"));
     }
-    if run.api()?.project(&escape(id), "").await.is_ok_and(|it| it.is_some()) {
+    if run.api()?.project(id, &[]).await.is_ok_and(|it| it.is_some()) {
         return Err(invalid(format!("{id:?} is a project; hint: rename the job")));
     }
     let stored = run.store.0.state().job(&run.record.job_key(id)).cloned();
@@ -124,24 +119,21 @@ async fn plan(
     }
     job["Namespace"] = json!(namespace);
     job["Meta"][JOB_META] = json!(name);
-    let (path, body) = (format!("job/{}/plan?", escape(id)), json!({ "Job": job, "Diff": true }));
-    let plan: Value = run.api()?.put(&path, &body).await?;
-    if plan["Diff"]["Type"] == "None" {
+    let call = v1::plan_job(id).body(&json!({ "Job": job, "Diff": true }));
+    let JobPlan { diff, warnings, failed_tg_allocs, .. } = run.api()?.send(call).await?;
+    if serde_json::from_value::<DiffHeader>(diff).is_ok_and(|it| it.kind == "None") {
         run.output(&format!("{id} is unchanged")).await;
         return Ok(None);
     }
-    let warnings = plan["Warnings"].as_str().unwrap_or_default();
     if let Some(line) =
         warnings.lines().find(|it| WarningKind::of(it) == WarningKind::PreventsStart)
     {
         return Err(invalid(line.trim().trim_start_matches("* ")));
     }
-    if job["Type"] != "system"
-        && plan["FailedTGAllocs"].as_object().is_some_and(|it| !it.is_empty())
-    {
+    if job["Type"] != "system" && !failed_tg_allocs.is_empty() {
         return Err(invalid("no node can run the job; hint: plan the file to see the reasons"));
     }
-    run.output(warnings).await;
+    run.output(&warnings).await;
     let submission = json!({ "Source": text, "Format": "hcl2" });
     Ok(Some(
         json!({ "Job": job, "Submission": submission, "EnforceIndex": true, "JobModifyIndex": index }),

@@ -2,7 +2,6 @@
 //!
 //! A poll that finds nothing new writes nothing. Without a repository there is no timer.
 
-pub(super) mod api;
 mod health;
 mod jobs;
 pub(super) mod project;
@@ -15,16 +14,17 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use stead_alert::{Alert, Event};
-use stead_feature::{Store, now};
+use stead_api_client::v1;
+use stead_feature::{Caller, Store, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::MAINTENANCE_NAMESPACE;
 use stead_model::{JobKey, container};
 use stead_operation::feature::jobs::topics;
+use stead_project::UserApi;
 use stead_state::State;
 use stead_sys::error::ErrorKind;
 use stead_view::git::{Deployment, Log};
 
-use self::api::Api;
 use super::Git;
 use super::record::{self, Journal, MAX_HISTORY, PREFIX, Record, shorten};
 
@@ -89,6 +89,11 @@ pub(super) fn is_stopped(state: &State, key: &JobKey) -> bool {
 fn is_starting(state: &State, key: &JobKey) -> bool {
     let Some(job) = state.job(key).filter(|_| !is_stopped(state, key)) else { return false };
     state.latest_deployment(key).is_none_or(|it| it.job_version != job.version || it.is_active())
+}
+
+/// Returns the API with the grantor's current permissions.
+fn grantor_api<'a>(git: &'a Git, record: &Record) -> NodeApiResult<UserApi<'a>> {
+    Ok(UserApi::new(git, Caller::resume(git, &record.grant)?, &record.namespace))
 }
 
 pub(super) async fn resolve_alert(git: &Git, record: &Record) {
@@ -158,7 +163,8 @@ impl Worker<'_> {
         if !is_manual && record.is_orphaned(self.store)? {
             return Ok(Finding::Unchanged);
         }
-        let allowed = async { Api::of_grantor(self.git, record)?.may_build().await }.await;
+        // The route fails if the user may not deploy.
+        let allowed = async { grantor_api(self.git, record)?.send(v1::may_build()).await }.await;
         if let Err(error) = allowed {
             let text = format!(
                 "{} may no longer deploy: {error}; hint: resume the repository, which gives it your \

@@ -5,10 +5,9 @@ use std::path::Path;
 
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
-use stead_compose::record::{
-    Applied, Definition, Edit, Effect, Preview, Problem, Settings, Source, View,
-};
-use stead_compose::{Loaded, Project, deploy};
+use stead_api_client::v1;
+use stead_compose::record::{Definition, Edit, Effect, Problem, Settings, Source, View};
+use stead_compose::{Loaded, Project, calls, deploy};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::Items;
@@ -45,7 +44,7 @@ pub(super) async fn apply(
     let (key, name) = (run.record.project_key(), run.record.name.clone());
     run.await_leases(std::slice::from_ref(&key)).await;
     health::await_start(run).await;
-    let view = run.api()?.project(&name, "reveal=true").await?;
+    let view = run.api()?.project(&name, &["reveal"]).await?;
     if let Some(view) = &view {
         check_source(view, None)?;
     } else if run.record.has_created_project && run.journal.request.user.is_none() {
@@ -79,7 +78,7 @@ pub(super) async fn apply(
     let edit = Edit { expected_version: Some(version), dotenv, domains, note, ..edit };
 
     let _turn = run.exclude(std::slice::from_ref(&key)).await;
-    let latest = run.api()?.project(&name, "").await?.map_or(0, |it| it.summary.version.number);
+    let latest = run.api()?.project(&name, &[]).await?.map_or(0, |it| it.summary.version.number);
     if latest != version || locate(run, &loaded).await?.0.id != target.0.id {
         return Err(fail(ErrorKind::Unavailable, "the project was changed meanwhile"));
     }
@@ -93,7 +92,7 @@ pub(super) async fn apply(
     }
     check_running(run, version)?;
     let edit = Edit { suspended: run.journal.suspended.clone(), ..edit };
-    run.api()?.put::<Applied>(&format!("project/{name}?"), &edit).await?;
+    run.api()?.send(calls::edit_project(&name).body(&edit)).await?;
     let created = record::update(run.git, &run.record, |it| {
         (it.has_created_project, it.values, it.domains) = (true, Secret::default(), Vec::new());
     });
@@ -113,7 +112,7 @@ async fn first_values(run: &Run<'_>) -> NodeApiResult<Items> {
             ));
         }
         // Fails unless the grantor may read them.
-        run.api()?.project(&run.record.name, "deleted=true&reveal=true").await?;
+        run.api()?.project(&run.record.name, &["deleted", "reveal"]).await?;
     }
     let given = stead_compose::dotenv_values(run.record.values.reveal(), &values.0);
     let (given, _) = given.map_err(|found| invalid(source::errors(&found)))?;
@@ -206,7 +205,7 @@ async fn provide(
         )));
     }
     if project.services.iter().any(stead_builder::compose::is_buildable)
-        && !run.api()?.may_build().await?
+        && !run.api()?.send(v1::may_build()).await?
     {
         return Err(invalid(format!(
             "`build` needs an Admin, and the repository has the permissions of {}; hint: use an \
@@ -274,8 +273,7 @@ async fn prune(run: &Run<'_>, target: &Target, prefix: String, current: &str) ->
 }
 
 async fn plan(run: &mut Run<'_>, edit: &Edit) -> NodeApiResult<()> {
-    let preview: Preview =
-        run.api()?.put(&format!("project/{}/plan?", run.record.name), edit).await?;
+    let preview = run.api()?.send(calls::plan_project(&run.record.name).body(edit)).await?;
     if !preview.errors.is_empty() {
         return Err(invalid(preview.errors.iter().map(describe).collect::<Vec<_>>().join("\n")));
     }
@@ -353,9 +351,10 @@ pub(super) async fn roll_back(run: &mut Run<'_>) -> NodeApiResult<&'static str> 
 }
 
 async fn restore_record(run: &Run<'_>, version: u64) -> NodeApiResult<()> {
-    let (api, path) = (run.api()?, format!("project/{}?", run.record.name));
-    let current: View = api.get(&path).await?;
-    let previous: View = api.get(&format!("{path}version={version}&reveal=true")).await?;
+    let (api, name, version) = (run.api()?, &run.record.name, version.to_string());
+    let current = api.send(calls::project(name)).await?;
+    let previous =
+        api.send(calls::project(name).with("version", &version).with("reveal", "true")).await?;
     let Definition { source, files, settings, .. } = previous.definition;
     let note = format!("Rollback of {}", run.commit());
     let edit = Edit {
@@ -363,5 +362,5 @@ async fn restore_record(run: &Run<'_>, version: u64) -> NodeApiResult<()> {
         suspended: run.journal.suspended.clone(),
         ..replacement(&current.definition, source, files, settings)
     };
-    api.put::<Applied>(&path, &edit).await.map(drop)
+    api.send(calls::edit_project(name).body(&edit)).await.map(drop)
 }

@@ -15,13 +15,13 @@ use stead_http::audit;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::JobKey;
 use stead_operation::Lease;
+use stead_project::UserApi;
 use stead_sys::backoff::Backoff;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::cpu_bound;
 use stead_view::git::{Deployment, Log, short_commit};
 use tokio::sync::MutexGuard;
 
-use super::api::Api;
 use super::{health, jobs, project};
 use crate::feature::record::{self, Journal, Phase, Record, shorten};
 use crate::feature::{Git, invalid};
@@ -64,8 +64,8 @@ pub(super) async fn drive(git: &Git, store: &Store, record: Record) -> NodeApiRe
 }
 
 impl<'a> Run<'a> {
-    pub(super) fn api(&self) -> NodeApiResult<Api<'a>> {
-        Api::of_grantor(self.git, &self.record)
+    pub(super) fn api(&self) -> NodeApiResult<UserApi<'a>> {
+        super::grantor_api(self.git, &self.record)
     }
 
     pub(super) fn commit(&self) -> String {

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use stead_api_client::{Ignored, v1};
 use stead_builder::{Event, Request, upload};
 use stead_feature::calls::{json_body, read_json};
 use stead_feature::fail;
@@ -35,6 +35,8 @@ const CALL_TIMEOUT: Duration = Duration::from_mins(30);
 const BUILD_TIMEOUT: Duration = Duration::from_hours(2);
 const CHUNK_BYTES: u64 = 2 << 20;
 
+type NodeCall = stead_api_client::Call<Ignored>;
+
 /// The node of a project.
 pub(super) struct Target(pub Arc<Node>);
 
@@ -56,9 +58,10 @@ impl Target {
         holder.filter(|_| !has_volume(run, &self.0, GIT_DATA_SUFFIX)).map_or(self, Self)
     }
 
-    async fn send(&self, run: &Run<'_>, path: &str, body: Body) -> NodeApiResult<Body> {
-        let sent =
-            timeout(CALL_TIMEOUT, Box::pin(run.git.call_node(&self.0, Method::PUT, path, body)));
+    async fn send(&self, run: &Run<'_>, call: NodeCall, body: Body) -> NodeApiResult<Body> {
+        let target = call.target();
+        let sent = run.git.call_node(&self.0, call.method, v1::without_version(&target), body);
+        let sent = timeout(CALL_TIMEOUT, Box::pin(sent));
         sent.await.map_err(|_| invalid(format!("node {} did not respond in time", self.0.name)))?
     }
 
@@ -67,7 +70,7 @@ impl Target {
         run: &Run<'_>,
         call: Call,
     ) -> NodeApiResult<T> {
-        read_json(self.send(run, "client/git/call", json_body(&call)).await?).await
+        read_json(self.send(run, v1::git_node_call(), json_body(&call)).await?).await
     }
 
     pub(super) async fn in_volume<T: DeserializeOwned>(
@@ -101,7 +104,7 @@ impl Target {
             let volume = json!({
                 "Name": name, "Namespace": run.record.namespace, "PluginID": NAMED_PLUGIN, "NodeID": self.0.id,
             });
-            run.api()?.put::<Value>("volume/host/create?", &json!({ "Volume": volume })).await?;
+            run.api()?.send(v1::create_host_volume().body(&json!({ "Volume": volume }))).await?;
         }
         for tree in trees {
             let (digest, repository) = (tree.digest.clone(), run.record.id.clone());
@@ -124,8 +127,9 @@ impl Target {
             if length == 0 {
                 return Ok(());
             }
-            let path = format!("client/git/upload?repository={}&offset={offset}", run.record.id);
-            read_json::<()>(self.send(run, &path, Body::from(chunk)).await?).await?;
+            let call = v1::git_node_upload().with("repository", &run.record.id);
+            let call = call.with("offset", &offset.to_string());
+            read_json::<()>(self.send(run, call, Body::from(chunk)).await?).await?;
             offset += length;
         }
     }
@@ -133,7 +137,7 @@ impl Target {
     /// Builds images. The caller has checked the grantor's permission.
     pub(super) async fn build(&self, run: &mut Run<'_>, request: Request) -> NodeApiResult<()> {
         let body = Body::from_stream(upload::with_files(request));
-        let mut events = self.send(run, "client/images/build", body).await?.into_data_stream();
+        let mut events = self.send(run, v1::build_images(), body).await?.into_data_stream();
         let follow = async {
             let mut pending = Vec::new();
             while let Some(Ok(chunk)) = events.next().await {
