@@ -1,7 +1,8 @@
 //! Connects `stead_compose::deploy` to the CLI's client and errors.
 
-use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
+use stead_api_client::Call;
 use stead_compose::deploy::{Api, ApiError, Error, Method};
 
 use super::project;
@@ -17,13 +18,10 @@ impl Api for Client {
         query: &[(&str, &str)],
         body: &Value,
     ) -> Result<Value, ApiError> {
-        let method = match method {
-            Method::Get => http::Method::GET,
-            Method::Put => http::Method::PUT,
-            Method::Delete => http::Method::DELETE,
-        };
-        let body = (!body.is_null()).then(|| Bytes::from(body.to_string()));
-        let response = self.send(method, path, query, body).await.map_err(api_error)?;
+        let call = method.to_call(path, query, body);
+        // `respond` could fall back to a stale read, which a plan must not be based on.
+        let sent = self.send(call.method.clone(), path, query, Some(call.payload().into()));
+        let response = sent.await.map_err(api_error)?;
         if response.body.is_empty() { Ok(Value::Null) } else { response.json().map_err(api_error) }
     }
 }
@@ -41,5 +39,18 @@ pub(super) fn failure(error: Error) -> Failure {
         Error::Failed(ApiError { message, hint, .. }) => {
             Failure { hint, ..Failure::new(format!("Error: {message}")) }
         }
+    }
+}
+
+/// Sends a request. Returns `None` if the response has the status `absent`.
+pub(super) async fn optional<T: DeserializeOwned>(
+    client: &Client,
+    call: Call<T>,
+    absent: u16,
+    context: &str,
+) -> Result<Option<T>, Failure> {
+    match call.send(client).await {
+        Err(ClientError::Status { status, .. }) if status == absent => Ok(None),
+        result => result.map(Some).map_err(failed(context)),
     }
 }

@@ -5,8 +5,10 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use stead_api_client::v1;
+use stead_compose::calls::Adapter;
 use stead_compose::convert::Options;
-use stead_compose::deploy::{Api as _, Error, Method};
+use stead_compose::deploy::Error;
 use stead_compose::{Diagnostic, Loaded, Rendered, Step, VariableUse};
 use stead_image::Reference;
 
@@ -166,7 +168,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         None => text.strip_suffix('\n').into_iter().for_each(output::document),
     }
     if skipped.iter().all(|step| matches!(step, Step::Paths | Step::Pruning)) {
-        let diagnostics = check(files.load_for(&names)?.0);
+        let diagnostics = check(files.load_for(&names)?);
         if diagnostics.iter().any(Diagnostic::is_error) {
             return Err(project::rejected(&diagnostics));
         }
@@ -217,11 +219,9 @@ async fn pin_images(document: &mut Value, connection: &Connection) -> Result<Val
         let Some(Ok(Reference::Registry(image))) = reference else { continue };
         if image.digest().is_none() {
             let image = image.to_string();
-            let (path, query) = ("/v1/client/images/digest", [("image", image.as_str())]);
-            let found = client.call(Method::Get, path, &query, &Value::Null).await;
+            let found = v1::image_digest().with("image", &image).send(&Adapter(&client)).await;
             let found = found.map_err(|error| super::api::failure(Error::Failed(error)))?;
-            let digest = found["Digest"].as_str().unwrap_or_default();
-            service["image"] = format!("{image}@{digest}").into();
+            service["image"] = format!("{image}@{}", found.digest).into();
         }
         pinned["services"][name]["image"] = service["image"].clone();
     }

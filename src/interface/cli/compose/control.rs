@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use serde_json::json;
+use stead_api_client::v1;
 use stead_compose::deploy;
 use stead_compose::project::Condition;
 use stead_model::Nanos;
@@ -15,12 +15,10 @@ use super::global::GlobalArgs;
 use super::project::ProjectArgs;
 use super::stack::{Stack, is_up};
 use super::{one_off, order, volumes};
-use crate::client::escape;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
 use crate::project::{self, Record};
-use crate::request::put;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -329,9 +327,9 @@ async fn change(stack: &Stack, container: &Container, control: &Control) -> Resu
                 .hint(format!("replace it with `stead compose up {}`", container.service)));
         }
         (None, _) => {
-            let path = format!("/v1/client/allocation/{}/container", escape(&container.alloc_id));
-            let body = json!(Control { task: container.service.clone(), ..control.clone() });
-            put(client, &path, &stack.job.query(), &body, &format!("Error in {name}")).await?;
+            let body = Control { task: container.service.clone(), ..control.clone() };
+            let call = v1::control_container(&container.alloc_id).namespace(&stack.job.namespace);
+            client.call(call.body(&body), &format!("Error in {name}")).await?;
         }
     }
     stack.status(container, after);

@@ -56,7 +56,7 @@ struct File {
 }
 
 pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection) -> Outcome {
-    let loaded = args.project.after(outer).with_stored_values(connection).await.load()?;
+    let loaded = args.project.after(outer).with_stored_values(connection).await.load_for(&[])?;
     if loaded.has_errors() {
         return Err(project::rejected(&loaded.diagnostics));
     }

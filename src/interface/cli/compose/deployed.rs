@@ -1,44 +1,25 @@
 //! A project as it runs: each service is a task of the project's job.
 
 use stead_compose::convert::Options;
-use stead_model::project::PROJECT_META;
-use stead_view::{Allocation, Job};
+use stead_model::Job;
+use stead_view::Allocation;
 
-use crate::client::{Client, ClientError};
+use super::stack;
+use crate::client::Client;
 use crate::exit::Failure;
-use crate::request::{decode, failed};
 use crate::resolve::JobRef;
 
-/// Reads the project's job. Fails if the job is not a project.
-pub(super) async fn find(client: &Client, job: &JobRef) -> Result<Option<Job>, Failure> {
-    let stored: Job = match client.get_json(&job.path(""), &job.query()).await {
-        Err(ClientError::Status { status: 404, .. }) => return Ok(None),
-        result => decode(result.map_err(failed("Error reading the project"))?)?,
-    };
-    if !stored.meta.contains_key(PROJECT_META) {
-        return Err(Failure::new(format!("Job \"{}\" is not a Compose project", job.id))
-            .hint("manage it with `stead job`, or select another project with -p"));
-    }
-    Ok(Some(stored))
-}
-
-/// Like [`find`], but fails unless the project exists and has all `wanted` services.
+/// Fails unless the project exists and has all `wanted` services.
 pub(super) async fn require(
     client: &Client,
     job: &JobRef,
     wanted: &[String],
-) -> Result<Job, Failure> {
-    let Some(stored) = find(client, job).await? else {
+) -> Result<(), Failure> {
+    let Some(stored) = stack::read_job(client, job).await? else {
         return Err(Failure::new(format!("Project \"{}\" is not running", job.id))
             .hint("start it with `stead compose up`"));
     };
-    check_services(&stored, wanted)?;
-    Ok(stored)
-}
-
-/// Fails unless the project has all `wanted` services.
-pub(super) fn check_services(stored: &Job, wanted: &[String]) -> Result<(), Failure> {
-    let known: Vec<&str> = services(stored).map(String::as_str).collect();
+    let known: Vec<&str> = services(&stored).map(String::as_str).collect();
     match wanted.iter().find(|name| !known.contains(&name.as_str())) {
         Some(name) => {
             Err(Failure::new(format!("Project \"{}\" has no service \"{name}\"", stored.id))
@@ -57,7 +38,7 @@ pub(super) fn exposure_flags(options: &Options) -> Option<String> {
 
 /// Returns the names of the services.
 pub(super) fn services(stored: &Job) -> impl Iterator<Item = &String> {
-    stored.task_groups.iter().flat_map(|group| &group.tasks).map(|task| &task.name)
+    stack::tasks(stored).map(|(_, task)| &task.name)
 }
 
 /// Returns the name of a service's instance, which counts from 1 as in Compose: `web-1`.

@@ -2,28 +2,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use http::Method;
+use stead_api_client::v1;
 use stead_compose::Project;
 use stead_compose::convert::{Options, anonymous_volumes};
 use stead_compose::deploy;
 use stead_compose::record::View;
 use stead_model::container::{Container, HOOKS_META, State};
 use stead_model::host_volume::HostVolumeStub;
-use stead_model::image_volume;
 use stead_model::named_volume::named_mounts;
 use stead_model::trash::MOUNTED_BY;
-use stead_view::{Allocation, Job, Task, WriteResult};
+use stead_model::{Job, Task, image_volume};
 
 use super::api::failure;
-use super::deployed;
 use super::project::ProjectArgs;
 use super::record::{is_only_copy, keeps_exposure};
 use super::removal::Remover;
-use crate::client::{Client, ClientError, escape};
+use super::{deployed, stack};
+use crate::client::{Client, ClientError};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::project::Record;
-use crate::request::{failed, get, send};
+use crate::request::failed;
 use crate::{format, output};
 
 /// Replicas of each service whose anonymous volumes are looked up, since it may have been scaled down.
@@ -73,7 +72,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         (connection.client(), args.project.clone().after(outer).with_all_profiles());
     let files = files.with_stored_values(connection).await;
     let job = files.job(connection)?;
-    let stored = deployed::find(&client, &job).await?;
+    let stored = stack::read_job(&client, &job).await?;
     let project = files.load_quietly().map(|loaded| loaded.project);
     let is_known = |name: &String| {
         stored.iter().flat_map(deployed::services).any(|it| it == name)
@@ -96,8 +95,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         if let Some(project) = &project {
             files.confirm_directory(&job, &project.directory, last.as_ref())?;
         }
-        let context = "Error reading allocations";
-        let allocs: Vec<Allocation> = job.get(&client, "/allocations", context).await?;
+        let allocs = client.call(job.at(v1::job_allocs), "Error reading allocations").await?;
         nodes.extend(allocs.into_iter().map(|alloc| alloc.node_id));
         remove_services(&args, remover, stored).await?;
         let left = remembered().await.map_err(failure)?.as_ref().and_then(deployed::exposure_flags);
@@ -167,12 +165,10 @@ async fn remove_volumes(
     volumes: &BTreeMap<String, bool>,
     nodes: BTreeSet<String>,
 ) -> Outcome {
-    let Remover { client, job, .. } = remover;
-    let query = [("namespace", job.namespace.as_str()), ("type", "host")];
-    let listed = get::<Vec<HostVolumeStub>>(client, "/v1/volumes", &query, "Error listing volumes");
+    let listed = super::volumes::local(remover.client, remover.job).await;
     let mut listed =
-        listed.await.or_else(|error| if args.volumes { Err(error) } else { Ok(Vec::new()) })?;
-    listed.retain(|stub| stub.plugin_id == "local" && volumes.contains_key(&stub.name));
+        listed.or_else(|error| if args.volumes { Err(error) } else { Ok(Vec::new()) })?;
+    listed.retain(|stub| volumes.contains_key(&stub.name));
     let (nodes, mut code) = (own_nodes(nodes, &listed), 0);
     for stub in &listed {
         let node = stub.node_id.to_string();
@@ -209,20 +205,14 @@ fn volumes(files: &ProjectArgs, name: &str, stored: Option<&Job>) -> BTreeMap<St
     let external = groups().filter_map(|group| group.meta.get(deploy::EXTERNAL_VOLUMES_META));
     let external: BTreeSet<&str> = external.flat_map(|names| names.split(' ')).collect();
     let tasks = groups().flat_map(|group| &group.tasks);
-    let mounts = tasks.filter_map(|task| task.config.as_object()).flat_map(named_mounts);
+    let mounts = tasks.filter_map(|task| task.config.as_ref()).flat_map(named_mounts);
     let mounted: BTreeSet<&str> = mounts.map(|mount| mount.name).collect();
     let mut found: BTreeMap<String, bool> = mounted
         .iter()
         .map(|volume| ((*volume).to_owned(), has_prefix(volume) && !external.contains(volume)))
         .collect();
-    for group in groups() {
-        found.extend(
-            group
-                .tasks
-                .iter()
-                .flat_map(|task| of_replicas(name, task, group.count))
-                .map(|it| (it, true)),
-        );
+    for (group, task) in stored.into_iter().flat_map(stack::tasks) {
+        found.extend(of_replicas(name, task, group.count).into_iter().map(|it| (it, true)));
     }
     let Some(project) = files.load_quietly().map(|loaded| loaded.project) else { return found };
     for service in &project.services {
@@ -244,7 +234,7 @@ fn volumes(files: &ProjectArgs, name: &str, stored: Option<&Job>) -> BTreeMap<St
 
 /// Returns the names of the volumes that each replica of a task has for itself.
 fn of_replicas(project: &str, task: &Task, count: i64) -> Vec<String> {
-    let mounts = task.config.as_object().map(named_mounts).unwrap_or_default();
+    let mounts = task.config.as_ref().map(named_mounts).unwrap_or_default();
     let stems = mounts.iter().filter_map(|mount| mount.name.strip_suffix("${NOMAD_ALLOC_INDEX}"));
     let mut names = Vec::new();
     for index in 0..count.unsigned_abs().max(MIN_REPLICAS) {
@@ -264,7 +254,7 @@ fn exclusive_volumes(args: &Args, stored: Option<&Job>) -> BTreeSet<String> {
         let is_removed = group.tasks.iter().all(|task| args.includes(&task.name));
         let names = if is_removed { &mut own } else { &mut others };
         for task in &group.tasks {
-            let mounts = task.config.as_object().map(named_mounts).unwrap_or_default();
+            let mounts = task.config.as_ref().map(named_mounts).unwrap_or_default();
             names.extend(mounts.iter().map(|mount| mount.name.to_owned()));
             names.extend(of_replicas(&job.id, task, group.count));
         }
@@ -276,10 +266,9 @@ fn exclusive_volumes(args: &Args, stored: Option<&Job>) -> BTreeSet<String> {
 async fn discard_files(client: &Client, containers: &[Container]) {
     const PARALLEL_DISCARDS: usize = 8;
     let reachable = containers.iter().filter(|it| it.state != State::Lost);
-    let paths = reachable.map(|it| format!("/v1/client/allocation/{}/gc", it.alloc_id));
-    let paths = Vec::from_iter(paths.collect::<BTreeSet<_>>());
-    for batch in paths.chunks(PARALLEL_DISCARDS) {
-        drop(futures::future::join_all(batch.iter().map(|path| client.get(path, &[]))).await);
+    let ids = Vec::from_iter(reachable.map(|it| &it.alloc_id).collect::<BTreeSet<_>>());
+    for batch in ids.chunks(PARALLEL_DISCARDS) {
+        futures::future::join_all(batch.iter().map(|id| client.find(v1::collect_alloc(id)))).await;
     }
 }
 
@@ -305,8 +294,8 @@ async fn remove_services(args: &Args, remover: Remover<'_>, stored: &Job) -> Res
     // These share their allocation with a service that stays.
     let guests: Vec<&Container> =
         containers.iter().filter(|it| !whole.contains(&it.group)).collect();
-    let definition = super::stack::read_job(client, job).await?;
-    let mut tasks = definition.iter().flat_map(super::stack::tasks).map(|(_, task)| task);
+    let definition = stack::read_job(client, job).await?;
+    let mut tasks = definition.iter().flat_map(stack::tasks).map(|(_, task)| task);
     remover.announce(&containers, &["Stopping"]);
     // A stop of the job has no timeout, and does not report a failed hook.
     if args.timeout.is_some()
@@ -317,19 +306,10 @@ async fn remove_services(args: &Args, remover: Remover<'_>, stored: &Job) -> Res
     }
     remover.remove(&guests).await?;
     if args.services.is_empty() || (args.volumes && whole.len() == stored.task_groups.len()) {
-        let (context, path, [namespace]) =
-            ("Error stopping the project", job.path(""), job.query());
-        let query = [namespace, ("no_shutdown_delay", "true")];
-        send::<WriteResult>(client, Method::DELETE, &path, &query, context).await?;
+        let (context, stop) = ("Error stopping the project", job.at(v1::stop_job));
+        client.call(stop.clone().with("no_shutdown_delay", "true"), context).await?;
         remover.await_exit(|_| true).await?;
-        send::<WriteResult>(
-            client,
-            Method::DELETE,
-            &path,
-            &[namespace, ("purge", "true")],
-            context,
-        )
-        .await?;
+        client.call(stop.with("purge", "true"), context).await?;
         discard_files(client, &containers).await;
         output::line(format!("Removed project \"{}\"", job.id));
     } else if !whole.is_empty() {
@@ -343,7 +323,7 @@ async fn remove_services(args: &Args, remover: Remover<'_>, stored: &Job) -> Res
 }
 
 /// Reports the removal of the networks that are named after the project. Others may be shared.
-fn report_networks(files: &ProjectArgs, job: &stead_model::Job) {
+fn report_networks(files: &ProjectArgs, job: &Job) {
     let groups = job.task_groups.iter().filter(|group| group.network_mode() == "bridge");
     let names = groups.flat_map(|group| stead_model::project::networks(job, group));
     let prefix = format!("{}_", job.id);
@@ -362,7 +342,8 @@ fn images(
 ) -> BTreeSet<String> {
     let Some(which) = &args.rmi else { return BTreeSet::new() };
     let tasks = stored.iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks);
-    let deployed = tasks.filter_map(|task| Some((&task.name, task.config["image"].as_str()?)));
+    let deployed =
+        tasks.filter_map(|task| Some((&task.name, task.config.as_ref()?.get("image")?.as_str()?)));
     let written =
         project.iter().flat_map(|it| &it.services).map(|it| (&it.name, it.image.as_str()));
     let selected = deployed.chain(written).filter(|(service, image)| {
@@ -380,7 +361,7 @@ async fn remove_image(
 ) -> Result<(), Failure> {
     let mut query = vec![("image", image)];
     query.extend(node.map(|id| ("node_id", id.as_str())));
-    match remover.client.send(Method::DELETE, "/v1/client/images", &query, None).await {
+    match remover.client.respond(&v1::remove_image().query(&query)).await {
         Ok(_) => remover.files.status("Image", image, "Removed"),
         Err(ClientError::Status { status: 404, .. }) => {}
         Err(ClientError::Status { status: 409, .. }) => {
@@ -394,11 +375,10 @@ async fn remove_image(
 /// Deletes a volume, and returns the exit code.
 async fn delete(remover: Remover<'_>, stub: &HostVolumeStub, no_trash: bool) -> u8 {
     let Remover { client, job, files, .. } = remover;
-    let (path, name) = (format!("/v1/volume/host/{}", escape(&stub.id)), &stub.name);
-    let no_trash = no_trash.to_string();
-    let query = [job.query()[0], ("if_unused", "true"), ("no_trash", &no_trash)];
+    let (name, no_trash) = (&stub.name, no_trash.to_string());
+    let call = v1::delete_host_volume(&stub.id).namespace(&job.namespace);
     files.status("Volume", name, "Removing");
-    match client.send(Method::DELETE, &path, &query, None).await {
+    match client.respond(&call.with("if_unused", "true").with("no_trash", &no_trash)).await {
         Ok(response) => {
             files.status("Volume", name, "Removed");
             output::line(format!("Deleted volume {name}"));

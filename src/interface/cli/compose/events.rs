@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::{Args as _, FromArgMatches as _};
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_model::Timestamp;
 use stead_model::container::{Container, Event, Health, State};
 use stead_sys::clock;
@@ -17,7 +18,6 @@ use crate::alloc::lines::parse_time;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::{get, watch};
 
 /// Print the events of containers as they occur
 #[derive(Debug, clap::Args)]
@@ -42,11 +42,10 @@ async fn next(stack: &Stack, index: &mut u64) -> Result<Vec<Container>, Failure>
     if listed.is_ok() {
         return listed;
     }
-    let (query, mut jobs_index) = ([job.query()[0], ("prefix", &job.id)], 0);
+    let (call, mut jobs_index) = (v1::jobs().namespace(&job.namespace).with("prefix", &job.id), 0);
     loop {
-        let jobs: Vec<Value> =
-            watch(client, "/v1/jobs", &query, &mut jobs_index, "Error listing jobs").await?;
-        if jobs.iter().any(|it| it["ID"] == job.id) {
+        let jobs = client.watch(call.clone(), &mut jobs_index, "Error listing jobs").await?;
+        if jobs.iter().any(|it| it.id == job.id) {
             *index = 0;
             return stack::containers(client, job, index).await;
         }
@@ -59,9 +58,8 @@ async fn next(stack: &Stack, index: &mut u64) -> Result<Vec<Container>, Failure>
 
 /// Returns the exit of a container that has left the list.
 async fn last_exit(stack: &Stack, container: &Container) -> Result<Option<i64>, Failure> {
-    let path = format!("/v1/allocation/{}", container.alloc_id);
-    let alloc: stead_view::Allocation =
-        get(&stack.client, &path, &stack.job.query(), "Error reading the exit code").await?;
+    let call = v1::alloc(&container.alloc_id).namespace(&stack.job.namespace);
+    let alloc = stack.client.call(call, "Error reading the exit code").await?;
     let mut events =
         alloc.task_states.get(&container.service).into_iter().flat_map(|it| &it.events);
     Ok(events.rfind(|event| event.kind == "Terminated").map(|event| event.exit_code))

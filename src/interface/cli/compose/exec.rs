@@ -5,6 +5,7 @@ use std::io::IsTerminal as _;
 
 use futures::SinkExt as _;
 use serde_json::json;
+use stead_api_client::v1;
 use stead_driver::{ExecOptions, ExecRequest, Operation, TerminalSize};
 use stead_model::container::{Container, State};
 use tokio_tungstenite::tungstenite::Message;
@@ -12,7 +13,7 @@ use tokio_tungstenite::tungstenite::Message;
 use super::project::ProjectArgs;
 use super::stack::Stack;
 use crate::alloc::session;
-use crate::client::{Client, Socket, escape};
+use crate::client::{Client, Socket};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
@@ -99,7 +100,7 @@ pub(super) async fn open(
     container: &Container,
     operation: &Operation,
 ) -> Result<Socket, Failure> {
-    let path = format!("/v1/client/allocation/{}/session", escape(&container.alloc_id));
+    let path = v1::container_session(&container.alloc_id).path;
     let context = format!("Error connecting to {}", container.name);
     let mut query = vec![("task", container.service.as_str())];
     if matches!(operation, Operation::Exec(_, options) if options.privileged) {

@@ -1,6 +1,7 @@
 //! An `up` that stays attached: it prints the containers' output until they exit, and stops them
 //! on a signal or an abort.
 
+use stead_api_client::v1;
 use stead_compose::Project;
 use stead_compose::project::Condition;
 use stead_model::container::{Container, State};
@@ -12,7 +13,6 @@ use super::{logs, progress};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::watch;
 
 /// Exit code after SIGINT or SIGTERM, as in Compose.
 const INTERRUPTED: u8 = 130;
@@ -229,13 +229,13 @@ fn has_exited(up: &Submitted<'_>, container: &Container) -> bool {
 
 /// Returns the code of the exit that aborts the command, or 0 once all containers have exited.
 async fn await_end(flags: &Flags, up: &Submitted<'_>) -> Result<i64, Failure> {
-    let (path, query, mut index) = (up.job.path("/containers"), up.job.query(), 0);
+    let (call, mut index) = (up.job.at(v1::job_containers), 0);
     let targets =
         up.plan.targets().iter().filter(|(name, it)| it.is_selected && up.launch.is_named(name));
     let expected: u64 = targets.map(|(_, target)| target.replicas).sum();
     loop {
-        let mut exited: Vec<Container> =
-            watch(&up.client, &path, &query, &mut index, "Error listing containers").await?;
+        let mut exited =
+            up.client.watch(call.clone(), &mut index, "Error listing containers").await?;
         exited.retain(|it| is_watched(up, it) && has_exited(up, it));
         exited.sort_by_key(|it| it.finished_at);
         for Container { service, exit_code, .. } in &exited {

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
+use stead_compose::calls;
 use stead_compose::deploy::{self, Choices};
 use stead_compose::project::{Service, Text};
 use stead_image::Reference;
@@ -16,14 +16,12 @@ use super::api::failure;
 use super::control::Services;
 use super::project::{ProjectArgs, job_of};
 use super::{pull, render};
-use crate::client::{Client, Query, buffered};
+use crate::client::{Client, Query};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::image::progress::Display;
-use crate::request::{failed, get};
+use crate::request::failed;
 use crate::{image, output};
-
-const PATH: &str = "/v1/client/images";
 
 /// List the images of the project's containers
 #[derive(Debug, clap::Args)]
@@ -46,31 +44,30 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         ids.collect::<BTreeSet<_>>().iter().for_each(output::line);
         return Ok(0);
     }
-    let (mut stored, mut objects) = (Vec::<Value>::new(), Vec::new());
+    let (mut stored, mut objects) = (Vec::<calls::Image>::new(), Vec::new());
     for node in containers.iter().map(|it| it.node_id.as_str()).collect::<BTreeSet<_>>() {
-        stored.append(
-            &mut get(&stack.client, PATH, &[("node_id", node)], "Error listing images").await?,
-        );
+        let call = v1::images().with("node_id", node).read_as();
+        stored.append(&mut stack.client.call(call, "Error listing images").await?);
     }
     let mut lines =
         vec!["CONTAINER\tREPOSITORY\tTAG\tPLATFORM\tIMAGE ID\tSIZE\tCREATED".to_owned()];
     for it in containers {
-        let image = stored.iter().find(|image| image["ID"] == it.image_id).unwrap_or(&Value::Null);
+        let image = stored.iter().find(|one| one.id == it.image_id).cloned().unwrap_or_default();
         let (name, default) =
             it.image.split_once('@').map_or((&*it.image, "latest"), |it| (it.0, "<none>"));
         let (repository, tag) =
             name.rsplit_once(':').filter(|it| !it.1.contains('/')).unwrap_or((name, default));
         objects.push(json!({
             "ID": it.image_id, "ContainerName": it.name, "Repository": repository, "Tag": tag,
-            "Platform": image["Platform"], "Size": image["Size"], "Created": image["Created"],
+            "Platform": image.platform, "Size": image.size, "Created": image.created,
         }));
-        let created = image["Created"].as_str().and_then(Timestamp::parse_rfc3339);
+        let created = image.created.as_deref().and_then(Timestamp::parse_rfc3339);
         lines.push(format!(
             "{}\t{repository}\t{tag}\t{}\t{:.12}\t{}\t{}",
             it.name,
-            image["Platform"].as_str().unwrap_or_default(),
+            image.platform.unwrap_or_default(),
             it.image_id.trim_start_matches("sha256:"),
-            render::decimal_size(image["Size"].as_f64().unwrap_or_default()),
+            render::decimal_size(image.size.and_then(|it| it.as_f64()).unwrap_or_default()),
             created
                 .map_or_else(|| "N/A".into(), |it| render::age(it.0, clock::unix_nanos()) + " ago"),
         ));
@@ -112,12 +109,12 @@ pub(crate) struct PullArgs {
 pub(super) async fn pull(args: PullArgs, outer: ProjectArgs, connection: &Connection) -> Outcome {
     let files = args.project.clone().after(outer).quiet_if(args.quiet);
     let files = files.with_stored_values(connection).await;
-    let (project, client) = (files.load_for(&args.services)?.0.project, connection.client());
+    let (project, client) = (files.load_for(&args.services)?.project, connection.client());
     let job = job_of(&project.name, connection);
     let last = deploy::remembered(&client, &job.namespace, &job.id).await.map_err(failure)?;
     let node = last.and_then(|options| options.node);
     let query = Vec::from_iter(node.as_deref().map(|id| ("node_id", id)));
-    let stored: Vec<Image> = get(&client, PATH, &query, "Error listing images").await?;
+    let stored = client.call(v1::images().query(&query), "Error listing images").await?;
     let mut choices = Choices::default();
     choices.no_deps = !args.include_deps;
     let (selected, mut pulled, mut code) =
@@ -175,9 +172,8 @@ async fn pull_one(
     files.status("Image", name, "Pulling");
     let pulled = async {
         let context = format!("Error pulling {name}");
-        let body =
-            buffered(Bytes::from(json!({ "Reference": name, "Platform": platform }).to_string()));
-        let events = client.exchange(Method::PUT, "/v1/client/images/pull", query, body).await;
+        let body = json!({ "Reference": name, "Platform": platform });
+        let events = client.open(v1::pull_image().query(query).body(&body)).await;
         let is_shown = matches!(files.progress(), "auto" | "tty") && output::is_error_terminal();
         image::follow(events.map_err(failed(&context))?, &context, &mut Display::new(!is_shown))
             .await

@@ -7,6 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use stead_api_client::v1;
+use stead_compose::calls::Adapter;
 use stead_compose::deploy::{self, Change, Choices, Exposure, Orphans, Plan, Request};
 use stead_compose::project::Service;
 use stead_compose::record::Definition;
@@ -14,7 +16,6 @@ use stead_compose::{Loaded, Project, Step, stored};
 use stead_model::container::{Container, UNDERSCORES_META};
 use stead_sys::{clock, ids};
 use stead_view::status::NodeStatus;
-use stead_view::{AgentSelf, NodeStub};
 
 use super::api::failure;
 use super::build::{BuildFlags, Builds};
@@ -28,7 +29,6 @@ use crate::job::standby;
 use crate::monitor;
 use crate::output::{self, row, table};
 use crate::project::Record;
-use crate::request::{try_get, watch};
 use crate::resolve::{self, JobRef};
 
 /// Time for the first node to register, which it does just after `stead setup`.
@@ -281,8 +281,7 @@ async fn record_files(client: &Client, job: &JobRef, project: &Project, paths: &
         "Directory": project.directory.display().to_string(),
         "Paths": paths,
     });
-    let (method, path) = (deploy::Method::Put, "/v1/backup/project-files");
-    let error = deploy::Api::call(client, method, path, &[], &body).await.err();
+    let error = v1::record_project_files().body(&body).send(&Adapter(client)).await.err();
     // Without a management token there is no record, and backups have only the stored text.
     if let Some(error) = error.filter(|error| !matches!(error.status, Some(403..=405))) {
         output::note(format!("warning: backups may lack the project's files: {}", error.message));
@@ -350,7 +349,7 @@ pub(super) async fn request(
     namespace: &str,
     client: &Client,
 ) -> Result<Request, Failure> {
-    let agent: AgentSelf = try_get(client, "/v1/agent/self", &[]).await.unwrap_or_default();
+    let agent = client.find(v1::agent()).await.unwrap_or_default();
     let node = match &launch.node {
         Some(name) => Some(node_id(client, name).await?),
         None => None,
@@ -395,7 +394,7 @@ pub(super) async fn node_of(
 /// Waits until the cluster has a ready node. Returns at once if the nodes cannot be listed.
 async fn first_node(client: &Client) {
     let mut index = 0;
-    while let Ok(nodes) = watch::<Vec<NodeStub>>(client, "/v1/nodes", &[], &mut index, "").await {
+    while let Ok(nodes) = client.watch(v1::nodes(), &mut index, "").await {
         if nodes.iter().any(|node| node.status() == NodeStatus::Ready) {
             break;
         }
@@ -403,7 +402,7 @@ async fn first_node(client: &Client) {
 }
 
 async fn node_id(client: &Client, name: &str) -> Result<String, Failure> {
-    let Some(nodes) = try_get::<Vec<NodeStub>>(client, "/v1/nodes", &[]).await else {
+    let Some(nodes) = client.find(v1::nodes()).await else {
         if uuid::Uuid::try_parse(name).is_ok() {
             return Ok(name.to_owned());
         }

@@ -9,8 +9,8 @@ use futures::stream::FuturesUnordered;
 use stead_model::Timestamp;
 use stead_model::container::{Container, State};
 
-use super::deployed;
 use super::project::ProjectArgs;
+use super::{deployed, stack};
 use crate::alloc::lines::{Lines, Piece, Times, stamp};
 use crate::client::Client;
 use crate::connection::Connection;
@@ -102,7 +102,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     unknown.retain(|name| declared.as_ref().is_none_or(|it| it.project.service(name).is_none()));
     if !unknown.is_empty() || files.is_named_only() {
         deployed::require(&client, &job, &unknown).await?;
-    } else if deployed::find(&client, &job).await?.is_none() {
+    } else if stack::read_job(&client, &job).await?.is_none() {
         output::note(format!("Project \"{}\" is not running", job.id));
     }
     print(&client, &job, &view, args.follow).await
@@ -199,7 +199,7 @@ impl<'a> Printer<'a> {
 
     /// Returns the selected containers once they are newer than `after`, with their index.
     async fn list(&self, mut after: u64) -> Result<(u64, Vec<Container>), Failure> {
-        let found = super::stack::find_containers(self.client, self.job, &mut after).await?;
+        let found = stack::find_containers(self.client, self.job, &mut after).await?;
         let Some(mut containers) = found else { return Ok((0, Vec::new())) };
         let View { services, index, .. } = self.view;
         containers.retain(|it| {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use regex::Regex;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::container::{FILES_META, State};
 use stead_model::project::PROJECT_META;
 
@@ -12,7 +13,6 @@ use super::{render, stack};
 use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::output;
-use crate::request::get;
 use crate::resolve::JobRef;
 
 /// The release of Docker Compose whose commands these follow.
@@ -42,24 +42,21 @@ fn parse_filter(text: &str) -> Result<Regex, String> {
 
 pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     let (client, namespace) = (connection.client(), job_of("", connection).namespace);
-    let query = [("namespace", namespace.as_str()), ("meta", "true")];
-    let stubs: Vec<Value> = get(&client, "/v1/jobs", &query, "Error listing projects").await?;
+    let call = v1::jobs_with_meta().namespace(&namespace);
+    let stubs = client.call(call, "Error listing projects").await?;
     let mut projects = BTreeMap::<&str, (BTreeMap<&str, usize>, &str)>::new();
     for stub in &stubs {
-        let (Some(id), Some(name)) = (stub["ID"].as_str(), stub["Meta"][PROJECT_META].as_str())
-        else {
-            continue;
-        };
+        let Some(name) = stub.meta.get(PROJECT_META) else { continue };
         let is_match = args.filter.is_empty() || args.filter.iter().any(|it| it.is_match(name));
-        if !is_match || stub["Type"] == "batch" {
+        if !is_match || stub.kind == "batch" {
             continue;
         }
-        let job = JobRef { namespace: namespace.clone(), id: id.to_owned() };
+        let job = JobRef { namespace: namespace.clone(), id: stub.id.clone() };
         for it in stack::containers(&client, &job, &mut 0).await? {
             if it.state != State::Removed && (args.all || stack::is_up(&it)) {
                 let (counts, files) = projects.entry(name).or_default();
                 *counts.entry(it.state.as_str()).or_default() += 1;
-                *files = stub["Meta"][FILES_META].as_str().unwrap_or("N/A");
+                *files = stub.meta.get(FILES_META).map_or("N/A", String::as_str);
             }
         }
     }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use stead_api_client::v1;
 use stead_model::container::{self, Container, Health, State};
 use stead_model::{Allocation, Job};
 use stead_view::status::CheckStatus;
 
 use crate::alloc::checks;
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::exit::Failure;
-use crate::request::{get, try_get, watch};
 use crate::resolve::JobRef;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,15 +33,14 @@ pub(super) async fn containers(
     if super::stack::read_job(client, job).await?.is_none() {
         return Ok(None);
     }
-    let (context, query, mut allocs) = ("Error reading allocations", job.query(), Vec::new());
-    let stubs: Vec<stead_view::Allocation> =
-        watch(client, &job.path("/allocations"), &query, index, context).await?;
+    let (context, mut allocs) = ("Error reading allocations", Vec::<Allocation>::new());
+    let stubs = client.watch(job.at(v1::job_allocs), index, context).await?;
     for stub in stubs.iter().filter(|it| !it.has_exited() || it.next_allocation.is_empty()) {
         // Only the full allocation has the version of the job that it runs.
-        let path = format!("/v1/allocation/{}", escape(&stub.id));
-        allocs.push(get::<Allocation>(client, &path, &query, context).await?);
+        let call = v1::alloc(&stub.id).namespace(&job.namespace);
+        allocs.push(client.call(call.read_as(), context).await?);
     }
-    let stored: Job = job.get(client, "", context).await?;
+    let stored: Job = client.call(job.at(v1::job).read_as(), context).await?;
     Ok(Some(container::list(&stored, allocs.iter())))
 }
 
@@ -53,8 +52,7 @@ pub(super) async fn add_health(client: &Client, job: &JobRef, containers: &mut [
     if !containers.iter().any(is_unreported) {
         return;
     }
-    let stubs: Vec<stead_view::Allocation> =
-        try_get(client, &job.path("/allocations"), &job.query()).await.unwrap_or_default();
+    let stubs = client.find(job.at(v1::job_allocs)).await.unwrap_or_default();
     for it in containers.iter_mut().filter(|it| is_unreported(it)) {
         let checks = checks::fetch_within(client, &it.alloc_id, CHECK_TIMEOUT).await;
         let own = checks.values().filter(|check| check.task.is_empty() || check.task == it.service);
@@ -71,12 +69,8 @@ pub(super) async fn add_health(client: &Client, job: &JobRef, containers: &mut [
 
 /// Warns before an `up` on a node of that release, whose jobs were converted differently.
 pub(super) async fn warn_about_node(client: &Client, id: &str) {
-    let path = format!("/v1/node/{}", escape(id));
-    let node: serde_json::Value = try_get(client, &path, &[]).await.unwrap_or_default();
-    if node["Attributes"]
-        .as_object()
-        .is_some_and(|it| !it.contains_key(stead_model::isolation::ATTRIBUTE))
-    {
+    let attributes = client.find(v1::node(id)).await.unwrap_or_default().attributes;
+    if !attributes.is_empty() && !attributes.contains_key(stead_model::isolation::ATTRIBUTE) {
         crate::output::note(
             "warning: the node is older than this CLI, so unchanged containers may be replaced; \
              upgrade stead there",

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_compose::deploy;
+use stead_model::Job;
 use stead_model::container::{Health, State};
 use stead_view::status::{
     CheckStatus, ClientStatus, DeploymentStatus, DesiredStatus, EvalStatus, TaskStatus,
@@ -17,10 +19,10 @@ use super::faults::{Fault, Faults, Instance};
 use super::launch::Submitted;
 use super::logs::last_lines;
 use crate::alloc::checks;
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::exit::Failure;
 use crate::job::sleep;
-use crate::request::{decode, watch};
+use crate::request::decode;
 use crate::resolve::JobRef;
 use crate::{alloc_failures, format, monitor, output};
 
@@ -46,12 +48,12 @@ const ROUTINE_EVENTS: [&str; 8] = [
 /// Waits until each selected service is up or has failed, and returns the failures.
 pub(super) async fn follow(up: &Submitted<'_>) -> Result<Faults, Failure> {
     let (client, job) = (&up.client, &up.job);
-    let stored: Value = job.get(client, "", CONTEXT).await?;
-    let version = stored["Version"].as_i64().unwrap_or(0);
+    let stored: Job = client.call(job.at(v1::job).read_as(), CONTEXT).await?;
+    let version = stored.version.cast_signed();
     let eval = placed(client, job, &up.eval_id).await?;
     super::resources::report_networks(up);
-    let (allocs_path, query) = (job.path("/allocations"), job.query());
-    let deployment_path = format!("/v1/deployment/{}", escape(&eval.deployment_id));
+    let list = job.at(v1::job_allocs).read_as();
+    let deployment = v1::deployment(&eval.deployment_id).namespace(&job.namespace);
     let mut reporter = Reporter {
         up,
         client,
@@ -67,8 +69,8 @@ pub(super) async fn follow(up: &Submitted<'_>) -> Result<Faults, Failure> {
     loop {
         tokio::select! {
             biased;
-            read = watch(client, &allocs_path, &query, &mut allocs_index, CONTEXT) => listed = read?,
-            read = watch(client, &deployment_path, &query, &mut deployment_index, CONTEXT),
+            read = client.watch(list.clone(), &mut allocs_index, CONTEXT) => listed = read?,
+            read = client.watch(deployment.clone(), &mut deployment_index, CONTEXT),
                 if reporter.is_deploying =>
             {
                 let deployment: Deployment = read?;
@@ -79,7 +81,7 @@ pub(super) async fn follow(up: &Submitted<'_>) -> Result<Faults, Failure> {
                 }
                 reporter.is_deploying =
                     is_own && failure.is_none() && deployment.status() != DeploymentStatus::Successful;
-                listed = job.get(client, "/allocations", CONTEXT).await?;
+                listed = client.call(list.clone(), CONTEXT).await?;
             }
             () = tokio::time::sleep(CHECK_INTERVAL) => reporter.report_checks(&allocs).await,
         }
@@ -122,8 +124,7 @@ fn is_decided(up: &Submitted<'_>, allocs: &[Allocation], version: i64) -> bool {
 
 /// Names the services that a failed update has left running.
 async fn report_old_instances(client: &Client, job: &JobRef, version: i64) {
-    let allocs: Vec<Allocation> =
-        job.get(client, "/allocations", CONTEXT).await.unwrap_or_default();
+    let allocs = client.find(job.at(v1::job_allocs)).await.unwrap_or_default();
     let is_serving = |alloc: &&Allocation| {
         alloc.is_active() && alloc.is_running() && alloc.deployment_status.healthy == Some(true)
     };
@@ -137,8 +138,8 @@ async fn report_old_instances(client: &Client, job: &JobRef, version: i64) {
 async fn placed(client: &Client, job: &JobRef, id: &str) -> Result<Evaluation, Failure> {
     let (mut id, mut index) = (id.to_owned(), 0);
     loop {
-        let path = format!("/v1/evaluation/{}", escape(&id));
-        let eval: Evaluation = watch(client, &path, &job.query(), &mut index, CONTEXT).await?;
+        let eval =
+            client.watch(v1::eval(&id).namespace(&job.namespace), &mut index, CONTEXT).await?;
         match eval.status() {
             EvalStatus::Failed if !eval.next_eval.is_empty() => (id, index) = (eval.next_eval, 0),
             EvalStatus::Failed => return Err(Failure::new(eval.status_description)),
@@ -185,7 +186,7 @@ struct Reporter<'a> {
     up: &'a Submitted<'a>,
     client: &'a Client,
     /// The submitted job.
-    stored: Value,
+    stored: Job,
     eval: Evaluation,
     /// Allocation IDs with their lines.
     printed: BTreeSet<(String, String)>,
@@ -411,10 +412,9 @@ impl<'a> Reporter<'a> {
     }
 
     fn print_deadline(&mut self, alloc: &Allocation, task: &str) {
-        let mut groups = self.stored["TaskGroups"].as_array().into_iter().flatten();
-        let group = groups.find(|group| group["Name"] == alloc.task_group.as_str());
-        if let Some(nanos) = group.and_then(|group| group["Update"]["HealthyDeadline"].as_i64()) {
-            let time = format::span(nanos / 1_000_000_000);
+        let group = self.stored.group(&alloc.task_group);
+        if let Some(update) = group.and_then(|group| group.update.as_ref()) {
+            let time = format::span(update.healthy_deadline.0 / 1_000_000_000);
             let text = format!("Waiting up to {time} from its start; Ctrl-C ends only the wait");
             self.print(alloc, task, &text);
         }

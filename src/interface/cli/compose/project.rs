@@ -111,25 +111,13 @@ impl ProjectArgs {
         Self { profile: vec!["*".to_owned()], ..self }
     }
 
-    /// Loads the project. Prints the diagnostics only if the files are invalid.
-    pub(super) fn load(&self) -> Result<Loaded, Failure> {
-        self.load_with_paths().map(|(loaded, _)| loaded)
-    }
-
-    /// Like [`Self::load`], and also returns the paths of all files that define the project.
-    pub(super) fn load_with_paths(&self) -> Result<(Loaded, BTreeSet<String>), Failure> {
-        self.read(stead_compose::load)
-    }
-
-    /// Like [`Self::load_with_paths`]. If `services` are named, the others may be incomplete.
-    pub(super) fn load_for(
-        &self,
-        services: &[String],
-    ) -> Result<(Loaded, BTreeSet<String>), Failure> {
+    /// Loads the project. Prints the diagnostics only if the files are invalid. If `services` are
+    /// named, the others may be incomplete.
+    pub(super) fn load_for(&self, services: &[String]) -> Result<Loaded, Failure> {
         if services.is_empty() {
-            return self.load_with_paths();
+            return Ok(self.read(stead_compose::load)?.0);
         }
-        self.read(|files, options| stead_compose::load_for(files, options, services))
+        Ok(self.read(|files, options| stead_compose::load_for(files, options, services))?.0)
     }
 
     /// Loads the project for a command that creates no container, and so needs no env files.

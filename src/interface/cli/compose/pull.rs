@@ -3,18 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_compose::project::{Service, Text};
 use stead_image::Reference;
 use stead_view::{Allocation, Image};
 
 use super::project::ProjectArgs;
-use crate::client::{Client, ClientError, buffered};
+use crate::client::{Client, ClientError};
 use crate::exit::Failure;
 use crate::image::progress::Display;
-use crate::request::{failed, try_get};
+use crate::request::failed;
 use crate::resolve::JobRef;
 use crate::{image, output};
 
@@ -41,8 +40,8 @@ pub(super) async fn images(
     policy: Policy,
     is_quiet: bool,
 ) -> Result<BTreeSet<String>, Failure> {
-    let (query, mut renewed) = ([("node_id", node)], BTreeSet::new());
-    let Some(stored) = try_get::<Vec<Image>>(client, "/v1/client/images", &query).await else {
+    let mut renewed = BTreeSet::new();
+    let Some(stored) = client.find(v1::images().with("node_id", node)).await else {
         return refused(policy);
     };
     let mut pulled: BTreeMap<(String, Option<&str>), Vec<Image>> = BTreeMap::new();
@@ -70,11 +69,10 @@ pub(super) async fn images(
         let key = (name, platform);
         if !pulled.contains_key(&key) {
             let request = json!({ "Reference": key.0, "Platform": platform.unwrap_or_default() });
-            let body = buffered(Bytes::from(request.to_string()));
+            let call = v1::pull_image().with("node_id", node).body(&request);
             let context = format!("Error pulling the image of \"{}\"", service.name);
-            let query = [query[0], ("unchanged", if is_refreshed { "false" } else { "true" })];
             let events =
-                match client.exchange(Method::PUT, "/v1/client/images/pull", &query, body).await {
+                match client.open(call.with("unchanged", &(!is_refreshed).to_string())).await {
                     Err(ClientError::Status { status: 403, .. }) => return refused(policy),
                     events => events.map_err(failed(&context)).map_err(with_hint)?,
                 };
@@ -123,18 +121,15 @@ pub(super) async fn outdated(
     job: &JobRef,
     services: &[&Service],
 ) -> BTreeSet<String> {
-    let stored: Vec<Image> =
-        try_get(client, "/v1/client/images", &[("node_id", node)]).await.unwrap_or_default();
-    let allocs: Vec<Allocation> =
-        try_get(client, &job.path("/allocations"), &job.query()).await.unwrap_or_default();
+    let stored = client.find(v1::images().with("node_id", node)).await.unwrap_or_default();
+    let allocs = client.find(job.at(v1::job_allocs)).await.unwrap_or_default();
     let mut outdated = find_outdated(&stored, &allocs, services);
     if !outdated.is_empty() {
         // These run a digest that an update has set, whatever their tag refers to.
-        let current: Value = try_get(client, &job.path(""), &job.query()).await.unwrap_or_default();
-        let groups = current["TaskGroups"].as_array().into_iter().flatten();
-        for task in groups.filter_map(|group| group["Tasks"].as_array()).flatten() {
-            if task["Meta"].get(stead_update::spec::FROM_META).is_some() {
-                outdated.remove(task["Name"].as_str().unwrap_or_default());
+        let current = client.find(job.at(v1::job).read_as()).await.unwrap_or_default();
+        for (_, task) in super::stack::tasks(&current) {
+            if task.meta.contains_key(stead_update::spec::FROM_META) {
+                outdated.remove(&task.name);
             }
         }
     }

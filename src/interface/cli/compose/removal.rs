@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use http::Method;
-use serde_json::json;
+use stead_api_client::v1;
 use stead_compose::Project;
 use stead_compose::convert::anonymous_volumes;
 use stead_compose::deploy::{self, Plan};
@@ -14,14 +13,13 @@ use stead_model::host_volume::HostVolumeStub;
 use stead_view::Allocation;
 use stead_view::status::ClientStatus;
 
-use super::api::failure;
+use super::api::{failure, optional};
 use super::launch::Launch;
 use super::project::ProjectArgs;
 use super::stack::{self, Stack};
 use super::{one_off, order};
-use crate::client::{Client, ClientError, escape};
+use crate::client::Client;
 use crate::exit::Failure;
-use crate::request::{decode, failed, get, put, send, watch};
 use crate::resolve::JobRef;
 
 /// Time for all services to stop, after which the command leaves the rest to a later one.
@@ -41,13 +39,28 @@ fn is_surplus(plan: &Plan, container: &Container) -> bool {
     plan.targets().get(&container.service).is_none_or(|target| container.replica > target.replicas)
 }
 
+/// Returns the job's allocations once the matching ones have exited or are disconnected.
+pub(super) async fn exited_allocs(
+    client: &Client,
+    job: &JobRef,
+    is_awaited: impl Fn(&Allocation) -> bool,
+    context: &str,
+) -> Result<Vec<Allocation>, Failure> {
+    let mut index = 0;
+    loop {
+        let allocs = client.watch(job.at(v1::job_allocs), &mut index, context).await?;
+        let mut awaited = allocs.iter().filter(|it| is_awaited(it));
+        if awaited.all(|it| it.has_exited() || it.client_status() == ClientStatus::Disconnected) {
+            return Ok(allocs);
+        }
+    }
+}
+
 impl Remover<'_> {
     /// Returns none without a job, and from an agent of release 0.2.0.
     pub(super) async fn containers(&self) -> Result<Vec<Container>, Failure> {
-        match self.client.get_json(&self.job.path("/containers"), &self.job.query()).await {
-            Err(ClientError::Status { status: 404, .. }) => Ok(Vec::new()),
-            result => decode(result.map_err(failed("Error listing containers"))?),
-        }
+        let call = self.job.at(v1::job_containers);
+        Ok(optional(self.client, call, 404, "Error listing containers").await?.unwrap_or_default())
     }
 
     /// Prints status lines for each container.
@@ -78,11 +91,10 @@ impl Remover<'_> {
         container: &Container,
         action: Action,
     ) -> Result<(), Failure> {
-        let path = format!("/v1/client/allocation/{}/container", escape(&container.alloc_id));
+        let call = v1::control_container(&container.alloc_id).namespace(&self.job.namespace);
         let timeout = self.timeout.map(|seconds| Nanos(seconds.saturating_mul(1_000_000_000)));
-        let body = json!(Control { timeout, ..Control::new(&container.service, action) });
-        let context = format!("Error in {}", container.name);
-        put(self.client, &path, &self.job.query(), &body, &context).await.map(drop)
+        let call = call.body(&Control { timeout, ..Control::new(&container.service, action) });
+        self.client.call(call, &format!("Error in {}", container.name)).await.map(drop)
     }
 
     /// Stops the containers, each before those that it depends on.
@@ -135,23 +147,13 @@ impl Remover<'_> {
         &self,
         is_awaited: impl Fn(&Allocation) -> bool,
     ) -> Result<(), Failure> {
-        let (path, query, mut index) = (self.job.path("/allocations"), self.job.query(), 0);
-        let is_over =
-            |it: &Allocation| it.has_exited() || it.client_status() == ClientStatus::Disconnected;
-        let exited = async {
-            loop {
-                let allocs: Vec<Allocation> =
-                    watch(self.client, &path, &query, &mut index, "Error stopping the services")
-                        .await?;
-                if allocs.iter().all(|alloc| is_over(alloc) || !is_awaited(alloc)) {
-                    return Ok::<(), Failure>(());
-                }
-            }
-        };
+        let context = "Error stopping the services";
+        let exited = exited_allocs(self.client, self.job, is_awaited, context);
         tokio::time::timeout(STOP_TIMEOUT, exited).await.map_err(|_| {
             Failure::new("The services are still stopping")
                 .hint("`stead compose ps` shows them; run this command again to finish")
-        })?
+        })??;
+        Ok(())
     }
 
     /// Runs [`deploy::withdraw`], and waits for its end.
@@ -169,12 +171,10 @@ impl Remover<'_> {
 
     /// Moves an anonymous volume of a withdrawn service to the trash, although the job still names it.
     pub(super) async fn trash(&self, stub: &HostVolumeStub) -> Result<(), Failure> {
-        let path = format!("/v1/volume/host/{}", escape(&stub.id));
-        let query = [self.job.query()[0], ("if_unused", "false")];
+        let call = v1::delete_host_volume(&stub.id).namespace(&self.job.namespace);
+        let call = call.with("if_unused", "false");
         let context = format!("Error deleting volume {}", stub.name);
-        crate::trash::print_notice(
-            &send(self.client, Method::DELETE, &path, &query, &context).await?,
-        );
+        crate::trash::print_notice(&self.client.call(call, &context).await?);
         Ok(())
     }
 
@@ -239,10 +239,8 @@ impl Remover<'_> {
                 .hint("pass its ID with -node")
         };
         let node = plan.options.node.as_ref().ok_or_else(unknown)?;
-        let query = [self.job.query()[0], ("type", "host")];
-        let mut listed: Vec<HostVolumeStub> =
-            get(self.client, "/v1/volumes", &query, "Error listing volumes").await?;
-        listed.retain(|stub| stub.plugin_id == "local" && stub.node_id.as_str() == node);
+        let mut listed = super::volumes::local(self.client, self.job).await?;
+        listed.retain(|stub| stub.node_id.as_str() == node);
         for service in project.services.iter().filter(|it| launch.is_named(&it.name)) {
             let Some(target) = plan.targets().get(&service.name) else { continue };
             let names = (0..target.replicas)

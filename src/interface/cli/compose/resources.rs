@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use stead_api_client::v1;
 use stead_compose::Project;
 use stead_compose::deploy::Plan;
-use stead_model::host_volume::HostVolumeStub;
 
 use super::launch::Submitted;
 use crate::client::Client;
-use crate::request::try_get;
 use crate::resolve::JobRef;
 
 /// Returns the names of the project's own networks that the matching services are in.
@@ -26,8 +25,7 @@ pub(super) async fn missing_volumes(
     plan: &Plan,
 ) -> Option<BTreeSet<String>> {
     let node = plan.options.node.as_ref().filter(|_| !project.volumes.is_empty())?;
-    let query = [job.query()[0], ("type", "host")];
-    let listed: Vec<HostVolumeStub> = try_get(client, "/v1/volumes", &query).await?;
+    let listed = client.find(v1::host_volumes().namespace(&job.namespace)).await?;
     let mut names: BTreeSet<String> = project.volumes.values().map(|it| it.name.clone()).collect();
     for stub in listed.iter().filter(|stub| stub.node_id.as_str() == node) {
         names.remove(&stub.name);

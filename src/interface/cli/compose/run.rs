@@ -3,6 +3,7 @@
 use std::pin::pin;
 
 use futures::{Stream, StreamExt as _};
+use stead_api_client::v1;
 use stead_compose::Loaded;
 use stead_compose::deploy::one_off::OneOff;
 use stead_compose::deploy::{self, Plan, Request};
@@ -256,8 +257,7 @@ async fn wait_while(client: &Client, job: &JobRef, state: State) -> Result<Conta
             return Ok(it);
         }
         if it.failed {
-            let allocs: Vec<stead_view::Allocation> =
-                job.get(client, "/allocations", "Error reading allocations").await?;
+            let allocs = client.call(job.at(v1::job_allocs), "Error reading allocations").await?;
             let mut events =
                 allocs.iter().flat_map(|it| it.task_states.values()).flat_map(|it| &it.events);
             let cause = events

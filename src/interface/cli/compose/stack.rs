@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use serde_json::Value;
+use stead_api_client::v1;
 use stead_compose::Project;
 use stead_compose::project::{Condition, Dependency};
 use stead_model::container::{Container, State};
 use stead_model::{Job, Task, TaskGroup, project};
 
+use super::api::optional;
 use super::project::{ProjectArgs, job_of};
 use super::{older_agent, one_off};
 use crate::client::{Client, ClientError};
@@ -60,8 +61,7 @@ pub(crate) async fn find_containers(
         return Box::pin(older_agent::containers(client, job, index)).await;
     }
     let (after, failed) = (index.to_string(), failed("Error listing containers"));
-    let query = [job.query()[0], ("index", &after)];
-    let response = match client.get(&job.path("/containers"), &query).await {
+    let response = match client.respond(&job.at(v1::job_containers).with("index", &after)).await {
         Err(ClientError::Status { status: 404, .. }) => {
             let found = Box::pin(older_agent::containers(client, job, index)).await?;
             IS_OLDER_AGENT.store(found.is_some(), Ordering::Relaxed);
@@ -76,10 +76,8 @@ pub(crate) async fn find_containers(
 /// Reads a job. Fails if it is not a project.
 pub(super) async fn read_job(client: &Client, job: &JobRef) -> Result<Option<Job>, Failure> {
     let context = "Error reading the project";
-    let json: Value = match client.get_json(&job.path(""), &job.query()).await {
-        Err(ClientError::Status { status: 404, .. }) => return Ok(None),
-        result => result.map_err(failed(context))?,
-    };
+    let found = optional(client, job.at(v1::job).json(), 404, context).await?;
+    let Some(json) = found else { return Ok(None) };
     let decoded = stead_api::job::Job::decode(json);
     // The priority is not used.
     let stored = decoded.map_err(|it| Failure::new(format!("{context}: {it}")))?.0.canonical(50);

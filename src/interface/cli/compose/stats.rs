@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde_json::json;
+use stead_api_client::v1::{self, ContainerUsage as Usage};
 use stead_driver::Operation;
 use stead_model::container::{Container, State};
 
@@ -14,7 +14,7 @@ use super::project::ProjectArgs;
 use super::render::{self, Row, binary_size, decimal_size};
 use super::stack::{self, Stack};
 use crate::alloc::session;
-use crate::client::{ClientError, escape};
+use crate::client::ClientError;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
@@ -52,21 +52,6 @@ pub(crate) struct Args {
     services: Services,
 }
 
-/// The response of the `usage` route.
-#[derive(Debug, Clone, Copy, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct Usage {
-    time: f64,
-    cpu_nanos: f64,
-    memory_bytes: f64,
-    memory_limit_bytes: f64,
-    received_bytes: f64,
-    sent_bytes: f64,
-    read_bytes: f64,
-    written_bytes: f64,
-    threads: u64,
-}
-
 fn has_processes(container: &Container) -> bool {
     matches!(container.state, State::Running | State::Paused)
 }
@@ -75,8 +60,8 @@ fn has_processes(container: &Container) -> bool {
 async fn measure(stack: &Stack) -> Result<BTreeMap<String, Usage>, Failure> {
     let mut found = BTreeMap::new();
     for it in stack.listed().filter(|it| has_processes(it)) {
-        let path = format!("/v1/client/allocation/{}/usage", escape(&it.alloc_id));
-        let usage = match stack.client.get_json(&path, &[("task", &it.service)]).await {
+        let call = v1::container_usage(&it.alloc_id).with("task", &it.service);
+        let usage = match call.send(&stack.client).await {
             Err(ClientError::Status { body, .. }) if body.contains("not running") => continue,
             usage => usage.map_err(failed("Error reading the resource usage"))?,
         };

@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use stead_api_client::v1;
 use stead_compose::convert::{Access, PublishedPort};
 use stead_compose::deploy::Plan;
+use stead_model::DesiredStatus;
 use stead_model::exposure::Reach;
 use stead_model::user_namespace::Status;
 use stead_view::{Allocation, IngressRoute, IngressStatus, Node};
 use tokio::time::Instant;
 
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::exit::{Failure, Outcome};
 use crate::output::{self, row, table};
-use crate::request::try_get;
 use crate::resolve::JobRef;
 
 /// Time for the certificates and the proxy. An order that takes longer continues in the background.
@@ -76,13 +77,11 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
 
 /// Names the services whose user namespace the node has left out, such as for a file system.
 async fn warn_about_host_users(client: &Client, job: &JobRef) {
-    let allocs: Vec<serde_json::Value> =
-        try_get(client, &job.path("/allocations"), &job.query()).await.unwrap_or_default();
+    let allocs = client.find(job.at(v1::job_tasks)).await.unwrap_or_default();
     let mut services: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
-    let current = allocs.iter().filter(|alloc| alloc["DesiredStatus"] == "run");
-    for (name, state) in current.filter_map(|alloc| alloc["TaskStates"].as_object()).flatten() {
-        let state = stead_api::decode::from_value::<stead_model::TaskState>(state.clone());
-        if let Some(Status::Unavailable { reason }) = state.ok().as_ref().and_then(Status::of) {
+    let current = allocs.iter().filter(|alloc| alloc.desired_status == DesiredStatus::Run);
+    for (name, state) in current.flat_map(|alloc| &alloc.task_states) {
+        if let Some(Status::Unavailable { reason }) = Status::of(state) {
             services.entry(reason).or_default().insert(name.as_str());
         }
     }
@@ -120,8 +119,7 @@ fn working_urls(status: &IngressStatus) -> Vec<&str> {
 
 /// Reads the job's routes. Returns `None` if they cannot be read.
 pub(super) async fn routes(client: &Client, job: &JobRef) -> Option<IngressStatus> {
-    let query = [("namespace", job.namespace.as_str()), ("job", &job.id)];
-    try_get(client, "/v1/ingress/status", &query).await
+    client.find(v1::ingress().namespace(&job.namespace).with("job", &job.id).read_as()).await
 }
 
 async fn settled_routes(client: &Client, job: &JobRef) -> Option<IngressStatus> {
@@ -149,11 +147,10 @@ async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
     if ports.is_empty() {
         return;
     }
-    let query = [("namespace", job.namespace.as_str()), ("resources", "true")];
-    let allocs: Vec<Allocation> =
-        try_get(client, &job.path("/allocations"), &query).await.unwrap_or_default();
+    let allocs =
+        client.find(job.at(v1::job_allocs).with("resources", "true")).await.unwrap_or_default();
     let node: Option<Node> = match &plan.options.node {
-        Some(id) => try_get(client, &format!("/v1/node/{}", escape(id)), &[]).await,
+        Some(id) => client.find(v1::node(id)).await,
         None => None,
     };
     let closed = match allocs.iter().find(|it| it.is_active()) {
@@ -195,8 +192,7 @@ async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
 
 /// Returns the ports that the filter of an allocation's node closes. Needs a management token.
 async fn closed_ports(client: &Client, alloc: &Allocation) -> Option<BTreeSet<u16>> {
-    let query = [("node_id", alloc.node_id.as_str())];
-    let report: serde_json::Value = try_get(client, "/v1/client/ingress", &query).await?;
+    let report = client.find(v1::node_ingress().with("node_id", &alloc.node_id).json()).await?;
     serde_json::from_value(report["Protection"]["Ports"].clone()).ok()
 }
 

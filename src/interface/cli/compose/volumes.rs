@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_compose::convert::anonymous_volumes;
 use stead_model::container::Container;
 use stead_model::host_volume::HostVolumeStub;
@@ -13,11 +14,11 @@ use super::project::ProjectArgs;
 use super::removal::Remover;
 use super::render::{self, Row};
 use super::stack::Stack;
-use crate::client::escape;
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::get;
+use crate::resolve::JobRef;
 
 /// List the project's volumes
 #[derive(Debug, clap::Args)]
@@ -46,13 +47,17 @@ fn anonymous(stack: &Stack, container: &Container) -> Vec<String> {
     service.map(|it| anonymous_volumes(&stack.job.id, it, index)).unwrap_or_default()
 }
 
+/// Lists the named volumes of the job's namespace.
+pub(super) async fn local(client: &Client, job: &JobRef) -> Result<Vec<HostVolumeStub>, Failure> {
+    let all = client.call(v1::host_volumes().namespace(&job.namespace), "Error listing volumes");
+    Ok(all.await?.into_iter().filter(|it| it.plugin_id == "local").collect())
+}
+
 /// Lists the named volumes on the project's node, or on all nodes if it has no container.
 async fn existing(stack: &Stack) -> Result<Vec<HostVolumeStub>, Failure> {
-    let query = [stack.job.query()[0], ("type", "host")];
-    let mut listed: Vec<HostVolumeStub> =
-        get(&stack.client, "/v1/volumes", &query, "Error listing volumes").await?;
+    let mut listed = local(&stack.client, &stack.job).await?;
     let node = stack.containers.first().map(|it| it.node_id.as_str());
-    listed.retain(|it| it.plugin_id == "local" && node.is_none_or(|id| id == it.node_id.as_str()));
+    listed.retain(|it| node.is_none_or(|id| id == it.node_id.as_str()));
     listed.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(listed)
 }
@@ -66,13 +71,12 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     }
     let mut rows = Vec::new();
     for stub in existing(&stack).await?.iter().filter(|it| names.contains(&it.name)) {
-        let path = format!("/v1/volume/host/{}", escape(&stub.id));
-        let volume: Value =
-            get(&stack.client, &path, &stack.job.query(), "Error reading a volume").await?;
+        let call = v1::host_volume(&stub.id).namespace(&stack.job.namespace);
+        let volume = stack.client.call(call, "Error reading a volume").await?;
         rows.push(Row::from(json!({
             "Availability": "N/A", "Driver": "local", "Group": "N/A",
             "Labels": format!("com.docker.compose.project={}", stack.job.id), "Links": "N/A",
-            "Mountpoint": volume["HostPath"], "Name": stub.name, "Scope": "local", "Size": "N/A",
+            "Mountpoint": volume.host_path, "Name": stub.name, "Scope": "local", "Size": "N/A",
             "Status": "N/A",
         })));
     }

@@ -1,11 +1,13 @@
 //! The requests to the project routes.
 
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
-use stead_compose::deploy::{Api as _, ApiError, Method};
-use stead_compose::record::{Applied, Edit, Preview, Version, View};
+use stead_api_client::Route;
+use stead_compose::calls::{self, Adapter};
+use stead_compose::deploy::ApiError;
+use stead_compose::record::{Applied, Edit, Preview, View};
+use stead_sys::error::split_hint;
 
-use crate::client::{Client, escape};
+use crate::client::Client;
 use crate::exit::Failure;
 use crate::resolve::JobRef;
 
@@ -18,33 +20,18 @@ pub(crate) struct Record<'a> {
 
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
-        match error.message.split_once("; hint: ") {
-            Some((text, hint)) => Self::new(format!("Error: {text}")).hint(hint),
-            None => Self { hint: error.hint, ..Self::new(format!("Error: {}", error.message)) },
-        }
+        let (text, hint) = split_hint(&error.message);
+        Self { hint: hint.map(str::to_owned).or(error.hint), ..Self::new(format!("Error: {text}")) }
     }
 }
 
 impl Record<'_> {
-    async fn call<T: DeserializeOwned>(
-        self,
-        method: Method,
-        suffix: &str,
-        query: &[(&str, &str)],
-        body: Value,
-    ) -> Result<T, ApiError> {
-        let path = format!("/v1/project/{}{suffix}", escape(&self.job.id));
-        let query = [query, &self.job.query()].concat();
-        let json = self.client.call(method, &path, &query, &body).await?;
-        serde_json::from_value(json).map_err(|error| ApiError {
-            status: None,
-            message: format!("unexpected response: {error}"),
-            hint: None,
-        })
+    pub(crate) async fn send<T: DeserializeOwned>(self, route: Route<T>) -> Result<T, ApiError> {
+        self.job.at(route).send(&Adapter(self.client)).await
     }
 
     pub(crate) async fn view(self, query: &[(&str, &str)]) -> Result<View, ApiError> {
-        self.call(Method::Get, "", query, Value::Null).await
+        self.job.at(calls::project).query(query).send(&Adapter(self.client)).await
     }
 
     /// Reads the current version, with its values if the token may. An older agent has none.
@@ -59,25 +46,17 @@ impl Record<'_> {
         }
     }
 
-    pub(crate) async fn versions(self) -> Result<Vec<Version>, ApiError> {
-        self.call(Method::Get, "/versions", &[], Value::Null).await
-    }
-
     pub(crate) async fn plan(self, edit: &Edit) -> Result<Preview, ApiError> {
-        self.call(Method::Put, "/plan", &[], json!(edit)).await
+        self.job.at(calls::plan_project).body(edit).send(&Adapter(self.client)).await
     }
 
     pub(crate) async fn save(self, edit: &Edit) -> Result<Applied, ApiError> {
-        self.call(Method::Put, "", &[], json!(edit)).await
-    }
-
-    /// `verb` is `stop`, `start` or `restart`.
-    pub(crate) async fn control(self, verb: &str) -> Result<Applied, ApiError> {
-        self.call(Method::Put, &format!("/{verb}"), &[], Value::Null).await
+        self.job.at(calls::edit_project).body(edit).send(&Adapter(self.client)).await
     }
 
     /// `volumes` is `keep` or `trash`.
     pub(crate) async fn delete(self, volumes: &str) -> Result<Applied, ApiError> {
-        self.call(Method::Delete, "", &[("volumes", volumes)], Value::Null).await
+        let call = self.job.at(calls::delete_project).with("volumes", volumes);
+        call.send(&Adapter(self.client)).await
     }
 }

@@ -1,6 +1,8 @@
 //! Plans a change of a project, applies it, and reports the result.
 
 use serde_json::json;
+use stead_api_client::Route;
+use stead_compose::calls;
 use stead_compose::record::{Applied, Edit, Effect, Line, Preview, Problem, Subject};
 
 use super::{Record, show, wait};
@@ -75,13 +77,18 @@ pub(super) async fn save(record: Record<'_>, mut edit: Edit, flags: &Flags) -> O
     finish(record, &applied, false, &flags.waiting).await
 }
 
-pub(super) async fn control(record: Record<'_>, verb: &str, waiting: &Waiting) -> Outcome {
-    finish(record, &record.control(verb).await?, verb == "stop", waiting).await
+/// Starts or restarts a project.
+pub(super) async fn run(record: Record<'_>, route: Route<Applied>, waiting: &Waiting) -> Outcome {
+    finish(record, &record.send(route).await?, false, waiting).await
+}
+
+pub(super) async fn stop(record: Record<'_>, waiting: &Waiting) -> Outcome {
+    finish(record, &record.send(calls::stop_project).await?, true, waiting).await
 }
 
 /// Starts a stopped project, and waits for its services.
 pub(crate) async fn start(record: Record<'_>) -> Outcome {
-    control(record, "start", &Waiting::default()).await
+    run(record, calls::start_project, &Waiting::default()).await
 }
 
 pub(super) async fn delete(record: Record<'_>, args: &Delete) -> Outcome {

@@ -9,6 +9,7 @@ pub(crate) mod wait;
 pub(crate) use api::Record;
 pub(crate) use change::start;
 pub(crate) use show::describe_source;
+use stead_compose::calls::{restart_project, start_project};
 
 use self::change::{Flags, Waiting};
 use crate::compose::job_of;
@@ -101,9 +102,9 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Revert { number, flags, .. } => {
             Box::pin(edits::revert(record, number, &flags)).await
         }
-        Command::Stop(it) => Box::pin(change::control(record, "stop", &it.args)).await,
-        Command::Start(it) => Box::pin(change::control(record, "start", &it.args)).await,
-        Command::Restart(it) => Box::pin(change::control(record, "restart", &it.args)).await,
+        Command::Stop(it) => Box::pin(change::stop(record, &it.args)).await,
+        Command::Start(it) => Box::pin(change::run(record, start_project, &it.args)).await,
+        Command::Restart(it) => Box::pin(change::run(record, restart_project, &it.args)).await,
         Command::Wake { .. } => sleep::command(&client, &job, Goal::Awake).await,
         Command::Sleep { .. } => sleep::command(&client, &job, Goal::Asleep).await,
         Command::Delete(it) => change::delete(record, &it.args).await,

@@ -1,6 +1,8 @@
 //! The commands that print projects.
 
 use serde_json::{Value, json};
+use stead_api_client::v1;
+use stead_compose::calls;
 use stead_compose::record::{Source, Summary, Version};
 use stead_view::JobReport;
 
@@ -10,7 +12,6 @@ use crate::exit::{Failure, Outcome};
 use crate::format;
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{get, try_get};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -40,7 +41,7 @@ pub(crate) fn describe_source(source: &Source) -> String {
 }
 
 async fn reports(client: &Client) -> Vec<JobReport> {
-    try_get(client, "/v1/jobs/health", &[]).await.unwrap_or_default()
+    client.find(v1::job_reports()).await.unwrap_or_default()
 }
 
 fn state(summary: &Summary, jobs: &[JobReport]) -> &'static str {
@@ -60,7 +61,7 @@ fn time(version: &Version) -> String {
 
 pub(super) async fn list(client: &Client, format: &OutputFormat) -> Outcome {
     let context = "Error listing projects";
-    let json: Value = get(client, "/v1/projects", &[], context).await?;
+    let json = client.call(calls::projects().json(), context).await?;
     let all: Vec<Summary> =
         serde_json::from_value(json.clone()).map_err(|it| Failure::with_context(context, &it))?;
     let jobs = reports(client).await;
@@ -78,7 +79,7 @@ pub(super) async fn list(client: &Client, format: &OutputFormat) -> Outcome {
 }
 
 pub(super) async fn history(record: Record<'_>, format: &OutputFormat) -> Outcome {
-    let all = record.versions().await?;
+    let all = record.send(calls::project_versions).await?;
     let mut rows = vec![row(["Version", "Time", "Author", "Note"])];
     rows.extend(
         all.iter().map(|it| row([&it.number.to_string(), &time(it), &it.author, &it.note])),

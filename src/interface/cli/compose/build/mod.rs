@@ -4,11 +4,12 @@ mod send;
 
 use std::collections::BTreeSet;
 
+use stead_api_client::v1;
 use stead_builder::compose::{attest, bake_file, is_buildable, targets};
 use stead_builder::{Request, Switch, Target};
 use stead_compose::Project;
+use stead_compose::deploy::Choices;
 use stead_compose::project::{Service, Text};
-use stead_view::Image;
 
 use super::project::{self, ProjectArgs};
 use super::pull;
@@ -16,7 +17,6 @@ use crate::client::Client;
 use crate::connection::{self, Connection};
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::request::try_get;
 
 /// Build the images of services
 ///
@@ -114,7 +114,13 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         loaded = files.clone().with_all_profiles().load_outline()?;
     }
     let project = &loaded.project;
-    let mut request = request(project, &select(project, names, args.with_dependencies)?)?;
+    if let Some(name) = names.iter().rfind(|name| project.service(name).is_none()) {
+        return Err(Failure::new(format!("no such service: {name}"))
+            .hint("`stead compose config -services` lists them"));
+    }
+    let mut choices = Choices::default();
+    choices.no_deps = !args.with_dependencies;
+    let mut request = request(project, &choices.selected(project, &names))?;
     if request.targets.is_empty() {
         output::note("warning: No services to build");
         return Ok(0);
@@ -135,24 +141,6 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         .send(request, args.quiet)
         .await?;
     Ok(0)
-}
-
-fn select(
-    project: &Project,
-    mut names: Vec<String>,
-    has_dependencies: bool,
-) -> Result<BTreeSet<String>, Failure> {
-    let mut selected = BTreeSet::new();
-    while let Some(name) = names.pop() {
-        let service = project.service(&name).ok_or_else(|| {
-            Failure::new(format!("no such service: {name}"))
-                .hint("`stead compose config -services` lists them")
-        })?;
-        if selected.insert(name) && has_dependencies {
-            names.extend(service.depends_on.iter().map(|it| it.service.clone()));
-        }
-    }
-    Ok(selected)
 }
 
 fn request(project: &Project, services: &BTreeSet<String>) -> Result<Request, Failure> {
@@ -236,8 +224,7 @@ impl Builds<'_> {
         {
             output::note(format!("warning: {}", failure.text));
         }
-        let query = [("node_id", self.node)];
-        let stored: Option<Vec<Image>> = try_get(self.client, "/v1/client/images", &query).await;
+        let stored = self.client.find(v1::images().with("node_id", self.node)).await;
         let wanted = service.image.as_str().parse::<stead_image::Reference>().ok();
         // A name ends with its platform, unless that is the node's.
         let is_wanted =

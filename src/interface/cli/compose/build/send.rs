@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
-use http::Method;
+use stead_api_client::v1;
 use stead_builder::{Event, Request, Secret, upload};
 
 use super::Builds;
@@ -12,7 +12,6 @@ use crate::exit::Failure;
 use crate::request::failed;
 use crate::{connection, output};
 
-const PATH: &str = "/v1/client/images/build";
 const CONTEXT: &str = "Error building";
 /// Lines of a quiet build that are printed if it fails.
 const QUIET_LINES: usize = 40;
@@ -50,13 +49,13 @@ impl Builds<'_> {
     }
 
     async fn start(self, request: &Request) -> Result<BodyStream, Failure> {
-        let query = [("node_id", self.node)];
+        let call = v1::build_images().with("node_id", self.node);
         let body = upload::without_files(request)
             .map_err(|error| Failure::with_context(CONTEXT, &error))?;
-        let mut sent = self.client.exchange(Method::PUT, PATH, &query, buffered(body)).await;
+        let mut sent = self.client.upload(&call, buffered(body)).await;
         if matches!(sent, Err(ClientError::Status { status: 409, .. })) {
             let body = streamed(upload::with_files(request.clone()));
-            sent = self.client.exchange(Method::PUT, PATH, &query, body).await;
+            sent = self.client.upload(&call, body).await;
             if let Err(error @ ClientError::Connect { .. }) = &sent {
                 return Err(Failure::with_context("Error uploading the context", error)
                     .hint("list large and unreadable files in `.dockerignore`"));
