@@ -32,6 +32,7 @@ const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
             "src/admin/alert/",
             "src/fleet/autoscaler/",
             "src/fleet/consul/",
+            "src/fleet/hetzner/",
             "src/fleet/vault/",
             "src/fleet/migrate/",
         ],

@@ -13,6 +13,7 @@
 //! The server and the HTTP handlers call this crate. It does not read or write the state. A login
 //! in progress is stored nowhere, so callers without a token cannot make the servers store anything.
 
+mod documents;
 mod error;
 mod fetch;
 #[doc(hidden)]

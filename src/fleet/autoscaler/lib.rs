@@ -14,9 +14,15 @@ pub mod metrics;
 pub mod nodes;
 pub mod policy;
 pub mod prometheus;
-pub mod settings;
 pub mod strategy;
 pub mod target;
+
+/// The `autoscaler` block of the agent's configuration.
+pub mod settings {
+    pub use stead_config::autoscaler::{
+        AutoscalerConfig as Settings, Plugin, SourceKind, TargetKind,
+    };
+}
 
 /// Reads `text` as a policy file in JSON and as a response of Prometheus, for the fuzzer.
 pub fn fuzz(text: &str) {

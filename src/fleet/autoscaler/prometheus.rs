@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::PathBuf;
 
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, StatusCode};
 use serde_json::Value;
+use stead_config::autoscaler::PrometheusConfig;
 use stead_model::{Nanos, Timestamp};
 use stead_sys::error;
 use stead_sys::http_client::{ApiTls, HttpClientConfig};
@@ -16,8 +15,6 @@ use url::Url;
 
 use crate::policy::PrometheusQuery;
 
-const KEYS: [&str; 5] =
-    ["address", "basic_auth_user", "basic_auth_password", "ca_cert", "skip_verify"];
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 const MAX_ERROR_CHARS: usize = 300;
 /// Prometheus refuses a range with more than 11,000 points.
@@ -26,12 +23,7 @@ const SECOND: i64 = Nanos::from_secs(1).0;
 
 /// The client of one `apm` block. It connects on first use.
 pub struct Prometheus {
-    address: Url,
-    /// User name and password.
-    basic_auth: Option<(String, Option<String>)>,
-    headers: HeaderMap,
-    ca_cert: Option<PathBuf>,
-    skips_verify: bool,
+    config: PrometheusConfig,
     client: OnceCell<Client>,
 }
 
@@ -44,42 +36,7 @@ impl fmt::Debug for Prometheus {
 impl Prometheus {
     /// Reads the `config` of an `apm` block. The error is a key and the reason.
     pub fn new(config: &BTreeMap<String, String>) -> Result<Self, (String, &'static str)> {
-        let mut headers = HeaderMap::new();
-        for (key, value) in config {
-            let invalid = |reason| (key.clone(), reason);
-            match (key.as_str(), key.strip_prefix("header_")) {
-                (_, Some(name)) => {
-                    let header =
-                        HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
-                    let (name, mut value) =
-                        header.ok_or_else(|| invalid("expected an HTTP header"))?;
-                    value.set_sensitive(true);
-                    headers.insert(name, value);
-                }
-                ("skip_verify", _) if value.parse::<bool>().is_err() => {
-                    return Err(invalid("expected true or false"));
-                }
-                _ if KEYS.contains(&key.as_str()) => {}
-                _ => {
-                    return Err(invalid(
-                        "expected `address`, `basic_auth_user`, `basic_auth_password`, `ca_cert`, \
-                         `skip_verify` or `header_<name>`",
-                    ));
-                }
-            }
-        }
-        let get = |key: &str| config.get(key).filter(|value| !value.is_empty()).cloned();
-        let address = get("address").and_then(|text| Url::parse(&text).ok());
-        let address = address.filter(|url| matches!(url.scheme(), "http" | "https"));
-        let expected = "expected a URL such as `http://127.0.0.1:9090`";
-        Ok(Self {
-            address: address.ok_or_else(|| ("address".to_owned(), expected))?,
-            basic_auth: get("basic_auth_user").map(|user| (user, get("basic_auth_password"))),
-            headers,
-            ca_cert: get("ca_cert").map(PathBuf::from),
-            skips_verify: get("skip_verify").is_some_and(|value| value == "true"),
-            client: OnceCell::new(),
-        })
+        Ok(Self { config: PrometheusConfig::new(config)?, client: OnceCell::new() })
     }
 
     /// Returns the finite values of the query's only series, oldest first. The caller sets the
@@ -89,8 +46,8 @@ impl Prometheus {
             format!("failed to reach Prometheus: {}", error::chain(&cause.without_url()))
         };
         let client = self.client.get_or_try_init(|| self.connect()).await?;
-        let mut request = client.get(self.url(query, now)).headers(self.headers.clone());
-        if let Some((user, password)) = &self.basic_auth {
+        let mut request = client.get(self.url(query, now)).headers(self.config.headers.clone());
+        if let Some((user, password)) = &self.config.basic_auth {
             request = request.basic_auth(user, password.as_ref());
         }
         let mut response = request.send().await.map_err(unreachable)?;
@@ -106,10 +63,11 @@ impl Prometheus {
     }
 
     async fn connect(&self) -> Result<Client, String> {
-        let ca_certificates = self.ca_cert.iter().cloned().collect();
+        let ca_certificates = self.config.ca_cert.iter().cloned().collect();
         let config = HttpClientConfig { ca_certificates, ..HttpClientConfig::default() };
-        let tls = ApiTls { skips_verify: self.skips_verify, ..ApiTls::default() };
-        let builder = config.api_client((self.address.scheme() == "https").then_some(&tls)).await;
+        let tls = ApiTls { skips_verify: self.config.skips_verify, ..ApiTls::default() };
+        let builder =
+            config.api_client((self.config.address.scheme() == "https").then_some(&tls)).await;
         let builder = builder.map_err(|cause| error::chain(&cause))?;
         builder.build().map_err(|cause| error::chain(&cause.without_url()))
     }
@@ -127,8 +85,11 @@ impl Prometheus {
                 ("query_range", range.map(|(key, time)| (key, seconds(time))).into())
             }
         };
-        let mut url = self.address.clone();
-        url.set_path(&format!("{}/api/v1/{endpoint}", self.address.path().trim_end_matches('/')));
+        let mut url = self.config.address.clone();
+        url.set_path(&format!(
+            "{}/api/v1/{endpoint}",
+            self.config.address.path().trim_end_matches('/')
+        ));
         url.query_pairs_mut().append_pair("query", &query.expression).extend_pairs(times);
         url
     }

@@ -2,40 +2,19 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+pub use stead_config::mesh::{Backend, DEFAULT_PORT};
 
 use crate::key::{PrivateKey, PublicKey};
 
-/// Default UDP port.
-pub const DEFAULT_PORT: u16 = 4649;
 /// Interval of the keepalives that hold a NAT mapping open.
 pub(crate) const KEEPALIVE_SECS: u16 = 25;
 /// A session lasts 180 s, and the next keepalive renews it.
 const MAX_HANDSHAKE_AGE: Duration = Duration::from_secs(210);
-
-/// Implementation of the protocol.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Backend {
-    /// The kernel's module.
-    Kernel,
-    /// The process `stead-mesh`, on a TUN device.
-    Userspace,
-}
-
-impl fmt::Display for Backend {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Kernel => "kernel",
-            Self::Userspace => "userspace",
-        })
-    }
-}
 
 /// Desired state of the tunnel. Its serialized form contains the private key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,10 +7,13 @@ use std::fmt;
 
 use futures::future::LocalBoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
+use stead_api_client::{Call, escape, v1};
 use stead_model::Index;
 use stead_model::reason::Refusal;
+
+use crate::source::nomad::Stub;
 
 /// Maximum size of a response.
 pub const MAX_RESPONSE_BYTES: usize = 64 << 20;
@@ -20,9 +23,6 @@ pub(crate) const MAX_OBJECTS: usize = 100_000;
 const MAX_ERROR_CHARS: usize = 600;
 const PAGE_SIZE: usize = 100;
 const MAX_CONCURRENT_REQUESTS: usize = 8;
-
-const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-const PATH: &AsciiSet = &SEGMENT.remove(b'/');
 
 /// A response with any status. The `Debug` output hides the body.
 #[derive(Default)]
@@ -59,8 +59,10 @@ pub trait Transport: fmt::Debug {
         method: Method,
         target: &'a str,
         body: Vec<u8>,
-    ) -> LocalBoxFuture<'a, Result<Reply, ApiError>>;
+    ) -> LocalBoxFuture<'a, Result<Reply>>;
 }
+
+pub(crate) type Result<T, E = ApiError> = std::result::Result<T, E>;
 
 /// Failure of a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -103,22 +105,33 @@ impl<'a> Reader<'a> {
         Self(transport)
     }
 
-    async fn send(self, target: &str) -> Result<Reply, ApiError> {
+    pub(crate) async fn send(self, target: &str) -> Result<Reply> {
         self.0.send(Method::Get, target, Vec::new()).await
     }
 
-    /// Returns the status of a request.
-    pub(crate) async fn status(self, target: &str) -> Result<u16, ApiError> {
-        Ok(self.send(target).await?.status)
+    /// Reads an object. Returns the zero value if it does not exist.
+    pub(crate) async fn get<T: DeserializeOwned>(self, call: Call<T>) -> Result<T> {
+        decode(self.get_indexed(&call.target()).await?.0)
     }
 
-    /// Reads an object. Returns null if it does not exist.
-    pub(crate) async fn get(self, target: &str) -> Result<Value, ApiError> {
-        Ok(self.get_indexed(target).await?.0)
+    /// Like [`Self::get`], but fails only if the connection is lost.
+    pub(crate) async fn find<T: DeserializeOwned + Default>(self, call: Call<T>) -> Result<T> {
+        Ok(reached(self.get(call).await)?.unwrap_or_default())
+    }
+
+    /// Lists the names of objects.
+    pub(crate) async fn stubs<T>(self, call: Call<T>) -> Result<Vec<Stub>> {
+        self.list(call.read_as()).await
+    }
+
+    /// Lists the jobs of all namespaces, without their launches.
+    pub(crate) async fn jobs(self) -> Result<Vec<Stub>> {
+        let all = self.stubs(v1::jobs().namespace("*")).await?;
+        Ok(all.into_iter().filter(|job| job.parent_id.is_empty()).collect())
     }
 
     /// Reads an object and the index of its last change. Returns null and 0 if it does not exist.
-    pub(crate) async fn get_indexed(self, target: &str) -> Result<(Value, Index), ApiError> {
+    pub(crate) async fn get_indexed(self, target: &str) -> Result<(Value, Index)> {
         let reply = self.send(target).await?;
         if reply.status == 404 {
             return Ok((Value::Null, 0));
@@ -130,21 +143,20 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads all pages of a list of Nomad's API.
-    pub(crate) async fn list(self, target: &str) -> Result<Vec<Value>, ApiError> {
-        let separator = if target.contains('?') { '&' } else { '?' };
-        let first = format!("{target}{separator}per_page={PAGE_SIZE}");
+    pub(crate) async fn list<T: DeserializeOwned>(self, call: Call<Vec<T>>) -> Result<Vec<T>> {
+        let first = call.with("per_page", &PAGE_SIZE.to_string());
         let (mut all, mut tokens, mut page) = (Vec::new(), BTreeSet::new(), first.clone());
         while all.len() <= MAX_OBJECTS && tokens.len() <= MAX_OBJECTS {
-            let reply = successful(self.send(&page).await?)?;
+            let reply = successful(self.send(&page.target()).await?)?;
             match json(&reply)? {
                 Value::Array(items) => all.extend(items),
                 Value::Null => {}
                 _ => return Err(ApiError::Invalid("the response is not a list".to_owned())),
             }
             if reply.next_token.is_empty() {
-                return Ok(all);
+                return decode(all.into());
             }
-            page = format!("{first}&next_token={}", segment(&reply.next_token));
+            page = first.clone().with("next_token", &reply.next_token);
             if !tokens.insert(reply.next_token) {
                 return Err(ApiError::Invalid("the server repeats a page".to_owned()));
             }
@@ -159,7 +171,7 @@ pub(crate) async fn write(
     method: Method,
     target: &str,
     body: Vec<u8>,
-) -> Result<Reply, ApiError> {
+) -> Result<Reply> {
     let reply = transport.send(method, target, body).await?;
     // The body of a conflict can hold the current value of a variable.
     if reply.status == 409 {
@@ -168,12 +180,17 @@ pub(crate) async fn write(
     successful(reply)
 }
 
+/// Sends a PUT request, and decodes the response.
+pub(crate) async fn put<T: DeserializeOwned>(stead: &dyn Transport, call: Call<T>) -> Result<T> {
+    decode(json(&write(stead, Method::Put, &call.target(), call.payload()).await?)?)
+}
+
 /// Returns the error for a failed check-and-set.
 pub(crate) fn changed_meanwhile() -> ApiError {
     ApiError::Invalid("it is locked, or was changed in stead during the import".to_owned())
 }
 
-fn successful(reply: Reply) -> Result<Reply, ApiError> {
+fn successful(reply: Reply) -> Result<Reply> {
     if (200..300).contains(&reply.status) {
         return Ok(reply);
     }
@@ -184,13 +201,19 @@ fn successful(reply: Reply) -> Result<Reply, ApiError> {
 }
 
 /// Decodes a body. The error has a position and no content, which could be secret.
-pub(crate) fn json(reply: &Reply) -> Result<Value, ApiError> {
+fn json(reply: &Reply) -> Result<Value> {
     serde_json::from_slice(&reply.body)
         .map_err(|error| ApiError::Invalid(format!("the response is not JSON: {error}")))
 }
 
+/// Reads a response as a `T`. The error of the decoder could quote a secret.
+pub(crate) fn decode<T: DeserializeOwned>(json: Value) -> Result<T> {
+    stead_api::decode::from_value(json)
+        .map_err(|_| ApiError::Invalid("the response has an unexpected shape".to_owned()))
+}
+
 /// Separates the failure of one object, which is returned inside, from a lost connection.
-pub(crate) fn reached<T>(result: Result<T, ApiError>) -> Result<Result<T, ApiError>, ApiError> {
+pub(crate) fn reached<T>(result: Result<T>) -> Result<Result<T>> {
     match result {
         Err(error @ ApiError::Unreachable(_)) => Err(error),
         other => Ok(other),
@@ -200,20 +223,16 @@ pub(crate) fn reached<T>(result: Result<T, ApiError>) -> Result<Result<T, ApiErr
 /// Runs a few of `requests` at a time, and returns their results in order. Stops at the first
 /// lost connection.
 pub(crate) async fn concurrently<T>(
-    requests: impl IntoIterator<Item = impl Future<Output = Result<T, ApiError>>>,
-) -> Result<Vec<Result<T, ApiError>>, ApiError> {
+    requests: impl IntoIterator<Item = impl Future<Output = Result<T>>>,
+) -> Result<Vec<Result<T>>> {
     let results = futures::stream::iter(requests).buffered(MAX_CONCURRENT_REQUESTS);
     results.map(reached).try_collect().await
 }
 
-/// Percent-encodes a path segment or a query value.
-pub(crate) fn segment(text: &str) -> String {
-    utf8_percent_encode(text, SEGMENT).to_string()
-}
-
-/// Percent-encodes a path, and keeps its slashes.
-pub(crate) fn path(text: &str) -> String {
-    utf8_percent_encode(text, PATH).to_string()
+/// Appends a path to a route. Unlike `**`, it keeps all slashes, such as the last one of a folder.
+pub(crate) fn below<T>(mut call: Call<T>, path: &str) -> Call<T> {
+    call.path += &escape(path).replace("%2F", "/");
+    call
 }
 
 /// Returns a JSON string, or an empty one for any other value.
@@ -224,11 +243,6 @@ pub(crate) fn text(value: &Value) -> &str {
 /// Returns the elements of a JSON list, or none for any other value.
 pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-/// Returns the strings in a JSON list.
-pub(crate) fn strings(value: &Value) -> Vec<String> {
-    items(value).iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -258,7 +272,7 @@ pub(crate) mod tests {
             method: Method,
             target: &'a str,
             _: Vec<u8>,
-        ) -> LocalBoxFuture<'a, Result<Reply, ApiError>> {
+        ) -> LocalBoxFuture<'a, Result<Reply>> {
             self.writes.borrow_mut().extend((method != Method::Get).then(|| target.to_owned()));
             let reply = Some((self.respond)(target)).filter(|reply| reply.status != 0);
             Box::pin(std::future::ready(reply.ok_or_else(|| ApiError::Unreachable("down".into()))))
@@ -272,12 +286,12 @@ pub(crate) mod tests {
     #[test]
     fn list_follows_pages_and_stops_at_a_loop() {
         let paged = Fake::new(|target| match target {
-            "/a?per_page=100" => Reply { next_token: "x/1".into(), ..reply(200, "[1]") },
-            "/a?per_page=100&next_token=x%2F1" => reply(200, "[2]"),
+            "/v1/jobs?per_page=100" => Reply { next_token: "x/1".into(), ..reply(200, "[1]") },
+            "/v1/jobs?per_page=100&next_token=x%2F1" => reply(200, "[2]"),
             _ => Reply { next_token: "same".into(), ..reply(200, "[]") },
         });
-        assert_eq!(block_on(Reader::new(&paged).list("/a")).unwrap(), [1, 2]);
-        let error = block_on(Reader::new(&paged).list("/b")).unwrap_err();
+        assert_eq!(block_on(Reader::new(&paged).list::<u8>(v1::jobs().read_as())).unwrap(), [1, 2]);
+        let error = block_on(Reader::new(&paged).list(v1::nodes())).unwrap_err();
         assert_eq!(error.to_string(), "the server repeats a page");
     }
 
@@ -287,7 +301,7 @@ pub(crate) mod tests {
         let error = block_on(write(&conflict, Method::Put, "/v1/var/a", Vec::new())).unwrap_err();
         assert_eq!(error, changed_meanwhile());
         let cut = Fake::new(|_| reply(200, r#"{"password": "hunter2"#));
-        let error = block_on(Reader::new(&cut).get("/")).unwrap_err();
+        let error = block_on(Reader::new(&cut).get(v1::jobs())).unwrap_err();
         assert!(!error.to_string().contains("hunter2"), "{error}");
     }
 }

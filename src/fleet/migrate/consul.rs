@@ -3,24 +3,23 @@
 use std::collections::BTreeSet;
 
 use serde::Deserialize as _;
-use serde_json::{Value, json};
+use serde_json::Value;
+use stead_api_client::v1;
 use stead_model::consul::{
     AgentService, CatalogNode, ExternalNode, ExternalRegistration, KvPair, NodeServices, check_key,
 };
 
-use crate::api::{self, ApiError, Reader, items, segment, text};
+use crate::api::{self, ApiError, Reader, Result};
 use crate::plan::{Conflicts, Current, Object, Plan, Write};
+use crate::source::consul::{self as source, Entry, Service};
+use crate::source::nomad::Stub;
 
 const KEY: &str = "key";
 const NODE: &str = "external node";
 const SERVICE: &str = "external service";
 
 /// Compares Consul with stead.
-pub async fn plan(
-    consul: Reader<'_>,
-    stead: Reader<'_>,
-    conflicts: Conflicts,
-) -> Result<Plan, ApiError> {
+pub async fn plan(consul: Reader<'_>, stead: Reader<'_>, conflicts: Conflicts) -> Result<Plan> {
     let mut plan = Plan::new(stead, "consul", conflicts).await?;
     check_token(consul, &mut plan).await?;
     keys(consul, stead, &mut plan).await?;
@@ -28,15 +27,14 @@ pub async fn plan(
     Ok(plan)
 }
 
-async fn check_token(consul: Reader<'_>, plan: &mut Plan) -> Result<(), ApiError> {
-    let token = match api::reached(consul.get("/v1/acl/token/self").await)? {
+async fn check_token(consul: Reader<'_>, plan: &mut Plan) -> Result<()> {
+    let token = match api::reached(consul.get(source::own_token()).await)? {
         Err(error) if error.is_acl_disabled() => return Ok(()),
         other => other.unwrap_or_default(),
     };
-    let reads_all = |policy: &Value| {
-        matches!(text(&policy["Name"]), "global-management" | "builtin/global-read-only")
-    };
-    if !items(&token["Policies"]).iter().any(reads_all) {
+    let reads_all =
+        |it: &Entry| matches!(&*it.name, "global-management" | "builtin/global-read-only");
+    if !token.policies.iter().any(reads_all) {
         let reason = "Consul hides the objects that the token cannot read; hint: repeat the import \
                       with a management token in CONSUL_HTTP_TOKEN or -from-token-file";
         plan.fail("hidden object", "*".to_owned(), reason.to_owned());
@@ -44,9 +42,8 @@ async fn check_token(consul: Reader<'_>, plan: &mut Plan) -> Result<(), ApiError
     Ok(())
 }
 
-async fn keys(consul: Reader<'_>, stead: Reader<'_>, plan: &mut Plan) -> Result<(), ApiError> {
-    let listed = consul.get("/v1/kv/?keys").await.and_then(|names| {
-        let names = api::strings(&names);
+async fn keys(consul: Reader<'_>, stead: Reader<'_>, plan: &mut Plan) -> Result<()> {
+    let listed = consul.get(source::keys()).await.and_then(|names| {
         if names.len() > api::MAX_OBJECTS { Err(ApiError::too_many()) } else { Ok(names) }
     });
     let mut names = plan.listed(KEY, listed)?;
@@ -72,39 +69,37 @@ pub(crate) fn vault_storage(keys: &[String]) -> Vec<String> {
     roots.flat_map(folders).collect()
 }
 
-async fn key(
-    consul: Reader<'_>,
-    stead: Reader<'_>,
-    name: &str,
-) -> Result<Option<Object>, ApiError> {
+async fn key(consul: Reader<'_>, stead: Reader<'_>, name: &str) -> Result<Option<Object>> {
     check_key(name).map_err(ApiError::Invalid)?;
-    let found = consul.get(&format!("/v1/kv/{}", api::path(name))).await?;
+    let found = consul.get(api::below(source::kv(), name)).await?;
     let Some(source) = found.get(0) else { return Ok(None) };
     // The error of the decoder could quote the value.
     let pair = KvPair::deserialize(source)
         .map_err(|_| ApiError::Invalid("the response is not a key of Consul".to_owned()))?;
-    let target = format!("/v1/consul/kv/{}", segment(name));
-    let (current, index) = stead.get_indexed(&target).await?;
+    let (current, index) = stead.get_indexed(&v1::consul_key(name).target()).await?;
     let is_equal = KvPair::deserialize(&current)
         .is_ok_and(|current| current.value == pair.value && current.flags == pair.flags);
-    let target = format!("{target}?flags={}&cas={index}", pair.flags);
+    let put = v1::put_consul_key(name).with("flags", &pair.flags.to_string());
     Ok(Some(Object {
         current: Current::of(&current, is_equal),
-        writes: vec![Write { target, body: pair.value }],
+        writes: vec![Write {
+            target: put.with("cas", &index.to_string()).target(),
+            body: pair.value,
+        }],
         ..Object::default()
     }))
 }
 
-async fn services(consul: Reader<'_>, stead: Reader<'_>, plan: &mut Plan) -> Result<(), ApiError> {
-    let existing = stead.get("/v1/consul/external").await?;
-    let existing = Vec::<ExternalNode>::deserialize(&existing).unwrap_or_default();
-    let nodes = plan.listed(SERVICE, consul.get("/v1/catalog/nodes").await)?;
-    let (own, mut has_vault) = (stead.list("/v1/nodes").await?, false);
-    for name in items(&nodes).iter().map(|node| text(&node["Node"])) {
-        let read = consul.get(&format!("/v1/catalog/node/{}", segment(name))).await;
-        let mut found = plan.listed(SERVICE, read)?;
+async fn services(consul: Reader<'_>, stead: Reader<'_>, plan: &mut Plan) -> Result<()> {
+    let existing = stead.get(v1::external_nodes()).await?;
+    let nodes = plan.listed(SERVICE, consul.get(source::nodes()).await)?;
+    let (own, mut has_vault) = (stead.stubs(v1::nodes()).await?, false);
+    for name in nodes.iter().map(|node| node.node.as_str()) {
+        let mut found = plan.listed(SERVICE, consul.get(source::node(name).json()).await)?;
         if let Some(services) = found.get_mut("Services").and_then(Value::as_object_mut) {
-            services.retain(|_, service| is_external(service));
+            services.retain(|_, service| {
+                is_external(&api::decode(service.clone()).unwrap_or_default())
+            });
         }
         let decoded = Option::<NodeServices>::deserialize(&found)
             .map_err(|error| ApiError::Invalid(format!("invalid node {name:?}: {error}")));
@@ -132,8 +127,8 @@ async fn services(consul: Reader<'_>, stead: Reader<'_>, plan: &mut Plan) -> Res
 }
 
 /// Returns whether one of stead's `nodes` takes the place of Consul's node `name`.
-pub(crate) fn is_listed(nodes: &[Value], name: &str) -> bool {
-    nodes.iter().any(|node| text(&node["Name"]).eq_ignore_ascii_case(name))
+pub(crate) fn is_listed(nodes: &[Stub], name: &str) -> bool {
+    nodes.iter().any(|node| node.name.eq_ignore_ascii_case(name))
 }
 
 /// Returns whether stead registers the service with this ID itself, for an agent or a task.
@@ -141,8 +136,8 @@ pub(crate) fn is_replaced(id: &str) -> bool {
     id == "consul" || id.starts_with("_nomad-")
 }
 
-fn is_external(service: &Value) -> bool {
-    text(&service["Kind"]).is_empty() && !is_replaced(text(&service["ID"]))
+fn is_external(service: &Service) -> bool {
+    service.kind.is_empty() && !is_replaced(&service.id)
 }
 
 fn plain_node(node: &CatalogNode) -> CatalogNode {
@@ -150,8 +145,7 @@ fn plain_node(node: &CatalogNode) -> CatalogNode {
 }
 
 fn register(body: &ExternalRegistration, current: Option<Current>) -> Object {
-    let writes = vec![Write::json("/v1/consul/external/register".to_owned(), &json!(body))];
-    Object { current, writes, ..Object::default() }
+    Object::new(current, &v1::register_external().body(body))
 }
 
 fn bare_node(node: &CatalogNode, found: Option<&ExternalNode>) -> Object {

@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
+use stead_api_client::{Call, v1};
 use stead_model::Index;
 
-use crate::api::{self, ApiError, Method, Reader, Transport};
+use crate::api::{self, Method, Reader, Result, Transport};
+use crate::source::nomad::Variable;
 
 const PREFIX: &str = "stead/import/";
 /// Keeps a variable below its size limit of 64 KiB.
@@ -25,20 +27,19 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(crate) async fn load(stead: Reader<'_>, source: &'static str) -> Result<Self, ApiError> {
+    pub(crate) async fn load(stead: Reader<'_>, source: &'static str) -> Result<Self> {
         let mut ledger = Self { source, ..Self::default() };
         for number in 0..api::MAX_OBJECTS {
-            let variable = stead.get(&ledger.target(number)).await?;
-            let Some(items) = variable["Items"].as_object() else { break };
-            for (key, index) in items {
-                ledger.entries.insert(key.clone(), api::text(index).parse().unwrap_or_default());
+            let Some(variable) = stead.get(ledger.variable(number)).await? else { break };
+            for (key, index) in variable.items.0 {
+                ledger.entries.insert(key, index.parse().unwrap_or_default());
             }
         }
         Ok(ledger)
     }
 
-    fn target(&self, number: usize) -> String {
-        format!("/v1/var/{PREFIX}{}-{number}?namespace=default", self.source)
+    fn variable(&self, number: usize) -> Call<Option<Variable>> {
+        v1::variable(&format!("{PREFIX}{}-{number}", self.source)).namespace("default").read_as()
     }
 
     pub(crate) fn get(&self, kind: &str, name: &str) -> Option<Index> {
@@ -54,13 +55,13 @@ impl Ledger {
     }
 
     /// Stores the entries, if they were modified.
-    pub(crate) async fn save(&self, stead: &dyn Transport) -> Result<(), ApiError> {
+    pub(crate) async fn save(&self, stead: &dyn Transport) -> Result<()> {
         let entries: Vec<_> = self.entries.iter().filter(|_| self.is_modified).collect();
         for (number, chunk) in entries.chunks(ENTRIES_PER_VARIABLE).enumerate() {
             let items: BTreeMap<_, _> =
                 chunk.iter().map(|(key, index)| (key.as_str(), index.to_string())).collect();
             let body = json!({ "Items": items }).to_string();
-            api::write(stead, Method::Put, &self.target(number), body.into_bytes()).await?;
+            api::write(stead, Method::Put, &self.variable(number).target(), body.into()).await?;
         }
         Ok(())
     }

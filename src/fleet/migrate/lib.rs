@@ -18,8 +18,13 @@ pub mod nomad;
 pub mod omitted;
 mod plan;
 pub mod report;
-pub mod traefik;
+mod source;
 pub mod vault;
+
+/// Traefik's own configuration, as far as its job shows it.
+pub mod traefik {
+    pub use stead_traefik::{NO_TRAEFIK, Traefik, fuzz, is_traefik};
+}
 
 pub use api::{ApiError, MAX_RESPONSE_BYTES, Method, Reader, Reply, Transport};
 pub use plan::{Action, Change, Conflicts, Plan};

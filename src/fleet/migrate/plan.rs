@@ -5,9 +5,11 @@ use std::fmt;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use stead_api_client::{Call, v1};
 use stead_model::Index;
+use stead_model::acl::AclRole;
 
-use crate::api::{self, ApiError, Method, Reader, Transport};
+use crate::api::{self, ApiError, Method, Reader, Result, Transport};
 use crate::check::JobsReport;
 use crate::ledger::Ledger;
 
@@ -44,8 +46,8 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    pub(crate) fn json(target: String, body: &Value) -> Self {
-        Self { target, body: body.to_string().into_bytes() }
+    pub(crate) fn of<T>(call: &Call<T>) -> Self {
+        Self { target: call.target(), body: call.payload() }
     }
 }
 
@@ -77,13 +79,9 @@ impl Current {
 
     /// Reads the `ModifyIndex` of `object`. Returns `None` for null.
     pub(crate) fn of(object: &Value, is_equal: bool) -> Option<Self> {
-        (!object.is_null()).then(|| Self { index: modify_index(object), is_equal })
+        let index = object["ModifyIndex"].as_u64().unwrap_or_default();
+        (!object.is_null()).then_some(Self { index, is_equal })
     }
-}
-
-/// Returns the `ModifyIndex` of an object, or 0 if it does not exist.
-pub(crate) fn modify_index(object: &Value) -> Index {
-    object["ModifyIndex"].as_u64().unwrap_or_default()
 }
 
 /// An object of the source, with the requests that store it.
@@ -98,6 +96,13 @@ pub(crate) struct Object {
     pub(crate) prerequisite: Option<String>,
     /// The reason why stead's version stays even with `-overwrite`.
     pub(crate) protection: Option<&'static str>,
+}
+
+impl Object {
+    /// Describes an object that one request stores.
+    pub(crate) fn new<T>(current: Option<Current>, write: &Call<T>) -> Self {
+        Self { current, writes: vec![Write::of(write)], ..Self::default() }
+    }
 }
 
 /// One object in the report.
@@ -151,18 +156,13 @@ impl Plan {
         stead: Reader<'_>,
         source: &'static str,
         conflicts: Conflicts,
-    ) -> Result<Self, ApiError> {
+    ) -> Result<Self> {
         Ok(Self { ledger: Ledger::load(stead, source).await?, conflicts, ..Self::default() })
     }
 
     /// Adds an object, or the failure to read it. `None` stands for one that has been deleted since
     /// it was listed.
-    pub(crate) fn add(
-        &mut self,
-        kind: &'static str,
-        name: String,
-        object: Result<Option<Object>, ApiError>,
-    ) {
+    pub(crate) fn add(&mut self, kind: &'static str, name: String, object: Result<Option<Object>>) {
         match object {
             Ok(Some(mut object)) => {
                 object.protection = object.protection.or(self.protection);
@@ -199,8 +199,8 @@ impl Plan {
     pub(crate) fn listed<T: Default>(
         &mut self,
         kind: &'static str,
-        result: Result<T, ApiError>,
-    ) -> Result<T, ApiError> {
+        result: Result<T>,
+    ) -> Result<T> {
         Ok(api::reached(result)?.unwrap_or_else(|error| {
             self.fail(kind, "*".to_owned(), format!("failed to list them: {error}"));
             T::default()
@@ -221,7 +221,7 @@ impl Plan {
 
     /// Writes the objects. One that stead rejects becomes [`Action::Fail`], and so do all that are
     /// left when the connection is lost.
-    pub async fn apply(&mut self, stead: &dyn Transport) -> Result<(), ApiError> {
+    pub async fn apply(&mut self, stead: &dyn Transport) -> Result<()> {
         let mut lost = None;
         // Later kinds refer to earlier ones, so only objects of one kind are written concurrently.
         for batch in self.changes.chunk_by_mut(|a, b| a.kind == b.kind) {
@@ -250,7 +250,7 @@ impl Plan {
 
 impl Change {
     /// Returns the index at which the object matches its source, if it does.
-    async fn apply(&self, stead: &dyn Transport) -> Result<Option<Index>, ApiError> {
+    async fn apply(&self, stead: &dyn Transport) -> Result<Option<Index>> {
         let Object { current, writes, guard, prerequisite, .. } = &self.object;
         let (current, reader) = (current.map_or(0, |current| current.index), Reader::new(stead));
         let method = match self.action {
@@ -265,7 +265,7 @@ impl Change {
             return Err(api::changed_meanwhile());
         }
         if let Some(prerequisite) = prerequisite
-            && reader.get(prerequisite).await?.is_null()
+            && reader.get_indexed(prerequisite).await?.0.is_null()
         {
             return Err(ApiError::Invalid("an object that it refers to is missing".to_owned()));
         }
@@ -307,23 +307,19 @@ fn decide(
     }
 }
 
-/// Compares the `fields` of `source` with the object at `target`, to which they are also written.
+/// Compares the `fields` of `source` with the object at `route`, to which they are also written.
 pub(crate) async fn copy_fields(
     stead: Reader<'_>,
-    target: String,
+    route: Call,
     source: &Value,
     fields: &[&str],
-) -> Result<Option<Object>, ApiError> {
+) -> Result<Option<Object>> {
     let select = |object: &Value| -> Value {
         fields.iter().map(|field| (*field, object[*field].clone())).collect()
     };
-    let (current, body) = (stead.get(&target).await?, select(source));
-    Ok(Some(Object {
-        current: Current::of(&current, is_same(&select(&current), &body)),
-        writes: vec![Write::json(target.clone(), &body)],
-        guard: Some(target),
-        ..Object::default()
-    }))
+    let (current, body) = (stead.get(route.clone()).await?, select(source));
+    let current = Current::of(&current, is_same(&select(&current), &body));
+    Ok(Some(Object { guard: Some(route.target()), ..Object::new(current, &route.body(&body)) }))
 }
 
 /// Compares an ACL role with stead's role of that name.
@@ -332,25 +328,20 @@ pub(crate) async fn copy_role(
     name: &str,
     description: &str,
     policies: BTreeSet<String>,
-) -> Result<Option<Object>, ApiError> {
-    let location = format!("/v1/acl/role/name/{}", api::segment(name));
-    let (current, links) = (stead.get(&location).await?, policies.iter());
-    let links: Vec<Value> = links.map(|policy| json!({ "Name": policy })).collect();
-    let id = api::text(&current["ID"]);
+) -> Result<Option<Object>> {
+    let current: Option<AclRole> = stead.get(v1::role_by_name(name).read_as()).await?;
+    let links: Vec<Value> = policies.iter().map(|policy| json!({ "Name": policy })).collect();
+    let id = current.as_ref().map_or("", |role| &role.id);
     let body = json!({ "ID": id, "Name": name, "Description": description, "Policies": links });
-    let target = format!("/v1/acl/role/{id}").trim_end_matches('/').to_owned();
-    let is_equal = current["Description"] == description && linked_policies(&current) == policies;
-    Ok(Some(Object {
-        current: Current::of(&current, is_equal),
-        writes: vec![Write::json(target, &body)],
-        guard: Some(location),
-        ..Object::default()
-    }))
+    let write = if id.is_empty() { v1::create_role() } else { v1::put_role(id) }.body(&body);
+    let is_equal = |it: &AclRole| it.description == description && linked_policies(it) == policies;
+    let current = current.map(|it| Current { index: it.modify_index, is_equal: is_equal(&it) });
+    Ok(Some(Object { guard: Some(v1::role_by_name(name).path), ..Object::new(current, &write) }))
 }
 
 /// Returns the names of an ACL role's policies.
-pub(crate) fn linked_policies(role: &Value) -> BTreeSet<String> {
-    api::items(&role["Policies"]).iter().map(|link| api::text(&link["Name"]).to_owned()).collect()
+pub(crate) fn linked_policies(role: &AclRole) -> BTreeSet<String> {
+    role.policies.iter().map(|link| link.name.clone()).collect()
 }
 
 /// Returns whether two objects are equal, if null, empty and absent fields count as the same.
@@ -380,7 +371,10 @@ mod tests {
     use crate::api::tests::{Fake, reply};
 
     fn object(target: &str) -> Object {
-        Object { writes: vec![Write::json(target.to_owned(), &Value::Null)], ..Object::default() }
+        Object {
+            writes: vec![Write { target: target.into(), body: Vec::new() }],
+            ..Object::default()
+        }
     }
 
     proptest! {

@@ -99,18 +99,14 @@ impl Client {
     /// Returns the server's state. Needs no token.
     pub async fn health(&self) -> Result<Health, Error> {
         let root = self.in_namespace("");
-        let body = root.get("sys/seal-status").await?;
+        let body = root.get("sys/seal-status", &BTreeMap::new()).await?;
         let health = body.and_then(|body| Health::deserialize(body).ok());
         let health = health.filter(|health| !health.version.is_empty() || health.sealed);
         health.ok_or_else(|| Error::Response("the seal status is missing".to_owned()))
     }
 
     /// Reads `path` below `/v1`, and returns the whole body. `None` if nothing exists there.
-    pub(crate) async fn get(&self, path: &str) -> Result<Option<Value>, Error> {
-        self.get_with(path, &BTreeMap::new()).await
-    }
-
-    pub(crate) async fn get_with(
+    pub(crate) async fn get(
         &self,
         path: &str,
         parameters: &BTreeMap<String, String>,
@@ -124,9 +120,8 @@ impl Client {
     /// Returns the sorted names below `path`. Those of folders end with `/`.
     pub(crate) async fn list(&self, path: &str) -> Result<Vec<String>, Error> {
         let parameters = [("list".to_owned(), "true".to_owned())].into();
-        let body = self.get_with(path, &parameters).await?.unwrap_or_default();
-        let keys = body["data"]["keys"].as_array().into_iter().flatten();
-        let mut names: Vec<String> = keys.filter_map(Value::as_str).map(str::to_owned).collect();
+        let body = self.get(path, &parameters).await?.unwrap_or_default();
+        let mut names = view::<Listing>(body).unwrap_or_default().data.keys;
         names.sort();
         Ok(names)
     }
@@ -213,6 +208,17 @@ impl Client {
     }
 }
 
+stead_api_client::views! { "snake_case"
+    struct Listing { data: Folder }
+    struct Folder { keys: Vec<String> }
+    struct Rejection { errors: Vec<String> }
+}
+
+/// Reads a response, in which any field can be null. The decoder's error could quote it.
+pub(crate) fn view<T: serde::de::DeserializeOwned>(body: Value) -> Result<T, Error> {
+    stead_api::decode::from_value(body).map_err(|_| Error::Response("unexpected JSON".to_owned()))
+}
+
 /// Returns the active server to which a standby redirects, unless that would drop TLS.
 fn redirect(url: &Url, response: &reqwest::Response) -> Option<Url> {
     let location = response.headers().get(LOCATION)?.to_str().ok()?;
@@ -239,8 +245,8 @@ fn parse(status: StatusCode, bytes: &[u8]) -> Result<Option<Value>, Error> {
     let Ok(body) = body else {
         return Err(Error::Response(format!("status {} without JSON", status.as_u16())));
     };
-    let errors = body["errors"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let words: Vec<&str> = errors.flat_map(str::split_whitespace).collect();
+    let Rejection { errors } = view(body).unwrap_or_default();
+    let words: Vec<&str> = errors.iter().flat_map(|it| it.split_whitespace()).collect();
     let message = words.join(" ").replace(char::is_control, "");
     let message = message.chars().take(MAX_MESSAGE_CHARS).collect();
     Err(Error::Status { status: status.as_u16(), message })

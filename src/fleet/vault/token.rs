@@ -3,8 +3,9 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
+use crate::client::view;
 use crate::{Client, Error};
 
 /// A Vault token. The `Debug` output hides it.
@@ -40,11 +41,16 @@ pub struct Renewal {
     pub renewable: bool,
 }
 
+stead_api_client::views! { "snake_case"
+    struct Login { auth: Grant }
+    struct Grant { client_token: String, lease_duration: Option<u64>, renewable: bool }
+}
+
 impl Renewal {
-    fn of(lease: &Value) -> Result<Self, Error> {
+    fn of(lease: &Grant) -> Result<Self, Error> {
         let missing = || Error::Response("the lease duration is missing".to_owned());
-        let ttl_secs = lease["lease_duration"].as_u64().ok_or_else(missing)?;
-        Ok(Self { ttl_secs, renewable: lease["renewable"] == true })
+        let ttl_secs = lease.lease_duration.ok_or_else(missing)?;
+        Ok(Self { ttl_secs, renewable: lease.renewable })
     }
 }
 
@@ -57,16 +63,16 @@ impl Client {
         jwt: &str,
     ) -> Result<(Token, Renewal), Error> {
         let (path, request) = (format!("auth/{mount}/login"), json!({ "role": role, "jwt": jwt }));
-        let body = self.put(&path, &request).await?.unwrap_or_default();
-        let token = body["auth"]["client_token"].as_str().filter(|token| !token.is_empty());
+        let Login { auth } = view(self.put(&path, &request).await?.unwrap_or_default())?;
+        let token = Some(auth.client_token.as_str()).filter(|token| !token.is_empty());
         let token = token.ok_or_else(|| Error::Response("the token is missing".to_owned()))?;
-        Ok((Token(token.to_owned()), Renewal::of(&body["auth"])?))
+        Ok((Token(token.to_owned()), Renewal::of(&auth)?))
     }
 
     /// Renews this client's token.
     pub async fn renew_token(&self) -> Result<Renewal, Error> {
         let body = self.put("auth/token/renew-self", &json!({})).await?.unwrap_or_default();
-        Renewal::of(&body["auth"])
+        Renewal::of(&view::<Login>(body)?.auth)
     }
 
     /// Revokes this client's token, with the leases and tokens that it created.
@@ -77,6 +83,6 @@ impl Client {
     /// Renews the lease of a dynamic secret.
     pub async fn renew_lease(&self, lease_id: &str) -> Result<Renewal, Error> {
         let body = self.put("sys/leases/renew", &json!({ "lease_id": lease_id })).await?;
-        Renewal::of(&body.unwrap_or_default())
+        Renewal::of(&view(body.unwrap_or_default())?)
     }
 }

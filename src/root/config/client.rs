@@ -21,7 +21,7 @@ use stead_network::ipam::Subnet4;
 use stead_sys::address;
 use stead_sys::http_client::HttpClientConfig;
 
-use super::error::ConfigError;
+use super::error::{ConfigError, Result};
 use super::options::Options;
 use super::plugin::Plugins;
 use super::settings::Settings;
@@ -43,11 +43,7 @@ pub struct ClientRole {
 
 impl ClientRole {
     /// Completes `node`, which already holds the agent-wide settings.
-    pub(super) fn resolve(
-        node: ClientConfig,
-        s: &Settings,
-        options: &Options,
-    ) -> Result<Self, ConfigError> {
+    pub(super) fn resolve(node: ClientConfig, s: &Settings, options: &Options) -> Result<Self> {
         let o = options;
         let node_pool = s.text_or(o.node_pool.as_ref(), "client.node_pool", &node.node_pool);
         if node_pool == "all" {
@@ -74,7 +70,7 @@ impl ClientRole {
                 .unwrap_or(node.max_kill_timeout),
             // Normalize to an absolute path below the cgroup root.
             cgroup_parent: format!("/{}", cgroup_parent.trim_start_matches('/')),
-            gc_max_allocs: s.number("client.gc_max_allocs")?.unwrap_or(node.gc_max_allocs),
+            gc_max_allocs: s.number_or("client.gc_max_allocs", node.gc_max_allocs)?,
             network: node.network.map(|network| bridge(network, s, o.dev)).transpose()?,
             has_configured_subnet: s.text("client.bridge_network_subnet").is_some(),
             cni: super::cni::resolve(s)?,
@@ -87,10 +83,8 @@ impl ClientRole {
                 .flag("client.nomad_service_discovery")
                 .unwrap_or(node.service_discovery),
             gc_volumes_on_node_gc: s.flag("client.gc_volumes_on_node_gc") == Some(true),
-            node_max_allocs: s.number("client.node_max_allocs")?.unwrap_or(node.node_max_allocs),
-            gc_disk_usage: s
-                .number("client.gc_disk_usage_threshold")?
-                .unwrap_or(node.gc_disk_usage),
+            node_max_allocs: s.number_or("client.node_max_allocs", node.node_max_allocs)?,
+            gc_disk_usage: s.number_or("client.gc_disk_usage_threshold", node.gc_disk_usage)?,
             allows_exec: s.flag("client.disable_remote_exec") != Some(true),
             denied_functions: s.list_or("client.template.function_denylist", node.denied_functions),
             host_networks: host_networks(s)?,
@@ -105,7 +99,7 @@ impl ClientRole {
         };
         let registry = RegistryConfig {
             insecure: s.list("client.insecure_registries"),
-            docker_config: plugins.docker_config(),
+            docker_config: plugins.auth("config").map(PathBuf::from),
             way: http_config,
         };
         // The profile would stop containers that mount filesystems or write to `/sys`.
@@ -120,9 +114,9 @@ impl ClientRole {
     }
 }
 
-fn dynamic_ports(s: &Settings, node: &ClientConfig) -> Result<(u16, u16), ConfigError> {
-    let min_dynamic_port = s.number("client.min_dynamic_port")?.unwrap_or(node.min_dynamic_port);
-    let max_dynamic_port = s.number("client.max_dynamic_port")?.unwrap_or(node.max_dynamic_port);
+fn dynamic_ports(s: &Settings, node: &ClientConfig) -> Result<(u16, u16)> {
+    let min_dynamic_port = s.number_or("client.min_dynamic_port", node.min_dynamic_port)?;
+    let max_dynamic_port = s.number_or("client.max_dynamic_port", node.max_dynamic_port)?;
     if min_dynamic_port == 0 || min_dynamic_port > max_dynamic_port {
         let text = "expected a port from 1 to max_dynamic_port";
         return Err(s.invalid("client.min_dynamic_port", text));
@@ -144,7 +138,7 @@ fn http_config(s: &Settings) -> HttpClientConfig {
 }
 
 /// Resolves the `host_network` blocks, which select addresses for ports by interface or CIDR range.
-fn host_networks(s: &Settings) -> Result<BTreeMap<String, HostNetwork>, ConfigError> {
+fn host_networks(s: &Settings) -> Result<BTreeMap<String, HostNetwork>> {
     let mut networks = BTreeMap::new();
     for name in s.blocks("client.host_network") {
         let path = |key: &str| format!("client.host_network.{name}.{key}");
@@ -168,13 +162,11 @@ fn host_networks(s: &Settings) -> Result<BTreeMap<String, HostNetwork>, ConfigEr
 }
 
 /// Resolves the `host_volume` blocks, which expose host directories to jobs by name.
-fn host_volumes(s: &Settings) -> Result<BTreeMap<String, HostVolume>, ConfigError> {
+fn host_volumes(s: &Settings) -> Result<BTreeMap<String, HostVolume>> {
     let volume = |name: String| {
         let setting = |key: &str| format!("client.host_volume.{name}.{key}");
         let path = PathBuf::from(s.text(&setting("path")).unwrap_or_default());
-        if !path.is_absolute() {
-            return Err(s.invalid(&setting("path"), "expected an absolute path"));
-        }
+        s.reject(!path.is_absolute(), &setting("path"), "expected an absolute path")?;
         let read_only = s.flag(&setting("read_only")).unwrap_or_default();
         Ok((name, HostVolume { path, read_only }))
     };
@@ -187,7 +179,7 @@ fn shared_volumes(s: &Settings) -> impl Iterator<Item = String> {
     names.filter(move |name| s.flag(&format!("client.host_volume.{name}.shared")) == Some(true))
 }
 
-fn artifacts(s: &Settings, default: Limits) -> Result<Limits, ConfigError> {
+fn artifacts(s: &Settings, default: Limits) -> Result<Limits> {
     // As in Nomad, 0 means unlimited.
     let limit = |number: u64| if number == 0 { u64::MAX } else { number };
     let size = |path: &str, default: u64| {
@@ -243,7 +235,7 @@ pub(super) fn unknown_options(s: &Settings) -> Vec<String> {
     unrecognized
 }
 
-fn meta(s: &Settings, options: &Options) -> Result<BTreeMap<String, String>, ConfigError> {
+fn meta(s: &Settings, options: &Options) -> Result<BTreeMap<String, String>> {
     let mut meta = s.strings_below("client.meta");
     meta.extend(crate::vault::paths(s)?);
     for pair in &options.meta {
@@ -255,7 +247,7 @@ fn meta(s: &Settings, options: &Options) -> Result<BTreeMap<String, String>, Con
     Ok(meta)
 }
 
-fn overrides(s: &Settings) -> Result<Overrides, ConfigError> {
+fn overrides(s: &Settings) -> Result<Overrides> {
     let number = |path| s.number(path).map(Option::unwrap_or_default);
     Ok(Overrides {
         cpu_total_compute: number("client.cpu_total_compute")?,
@@ -265,7 +257,7 @@ fn overrides(s: &Settings) -> Result<Overrides, ConfigError> {
     })
 }
 
-fn reserved(s: &Settings) -> Result<Reserved, ConfigError> {
+fn reserved(s: &Settings) -> Result<Reserved> {
     let number = |path| s.number(path).map(Option::unwrap_or_default);
     let ports = "client.reserved.reserved_ports";
     ranges(s, ports, u16::MAX)?;
@@ -279,13 +271,9 @@ fn reserved(s: &Settings) -> Result<Reserved, ConfigError> {
 }
 
 /// Parses a list such as `22,8000-9000` into ranges of numbers up to `max`.
-fn ranges(s: &Settings, path: &str, max: u16) -> Result<Vec<RangeInclusive<u16>>, ConfigError> {
+fn ranges(s: &Settings, path: &str, max: u16) -> Result<Vec<RangeInclusive<u16>>> {
     let text = s.text(path).unwrap_or_default();
-    let range = |part: &str| {
-        let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (first, last) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
-        (first <= last && last <= max).then_some(first..=last)
-    };
+    let range = |part| super::lenient::range::<u16>(part).filter(|it| *it.end() <= max);
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     let parts = parts.map(|part| {
         let text = format!(
@@ -296,11 +284,7 @@ fn ranges(s: &Settings, path: &str, max: u16) -> Result<Vec<RangeInclusive<u16>>
     parts.collect()
 }
 
-fn bridge(
-    mut network: NetworkConfig,
-    s: &Settings,
-    is_dev: bool,
-) -> Result<NetworkConfig, ConfigError> {
+fn bridge(mut network: NetworkConfig, s: &Settings, is_dev: bool) -> Result<NetworkConfig> {
     if is_dev {
         // Use a separate bridge, because tasks of a stopped regular agent may still be on the
         // default one.
@@ -317,7 +301,7 @@ fn bridge(
 }
 
 /// Resolves the `dns` block, a stead extension for service discovery over DNS.
-fn dns(s: &Settings) -> Result<Option<DnsConfig>, ConfigError> {
+fn dns(s: &Settings) -> Result<Option<DnsConfig>> {
     if s.flag("client.dns.enabled") == Some(false) {
         return Ok(None);
     }
@@ -325,7 +309,7 @@ fn dns(s: &Settings) -> Result<Option<DnsConfig>, ConfigError> {
     let domain = Domain::parse(&domain).ok_or_else(|| {
         s.invalid("client.dns.domain", "expected a domain such as `stead` or `home.arpa`")
     })?;
-    Ok(Some(DnsConfig { domain, port: s.number("client.dns.port")?.unwrap_or(4653) }))
+    Ok(Some(DnsConfig { domain, port: s.number_or("client.dns.port", 4653)? }))
 }
 
 fn docker_api(s: &Settings) -> Option<DockerApiConfig> {
@@ -334,7 +318,7 @@ fn docker_api(s: &Settings) -> Option<DockerApiConfig> {
     is_enabled.then_some(DockerApiConfig { node_wide_namespaces })
 }
 
-fn usage_history(s: &Settings) -> Result<Option<Duration>, ConfigError> {
+fn usage_history(s: &Settings) -> Result<Option<Duration>> {
     const INTERVAL: &str = "client.usage_history.interval";
     let interval = s.duration(INTERVAL)?.map_or(history::DEFAULT_INTERVAL, Nanos::to_std);
     if interval.is_zero() || interval.subsec_nanos() > 0 || interval > history::MAX_INTERVAL {
@@ -343,13 +327,13 @@ fn usage_history(s: &Settings) -> Result<Option<Duration>, ConfigError> {
     Ok(Some(interval).filter(|_| s.flag("client.usage_history.enabled") != Some(false)))
 }
 
-fn subnet<T: FromStr<Err: ToString>>(s: &Settings, path: &str) -> Result<Option<T>, ConfigError> {
+fn subnet<T: FromStr<Err: ToString>>(s: &Settings, path: &str) -> Result<Option<T>> {
     let parsed = s.text(path).map(|text| text.parse());
     parsed.transpose().map_err(|error: T::Err| s.invalid(path, &error.to_string()))
 }
 
 /// Returns the server addresses from files and flags.
-fn servers(s: &Settings, options: &Options) -> Result<Vec<String>, ConfigError> {
+fn servers(s: &Settings, options: &Options) -> Result<Vec<String>> {
     let mut servers = s.servers(&[
         "client.servers",
         "client.server_join.retry_join",

@@ -6,14 +6,14 @@ use std::time::Duration;
 use stead_model::Nanos;
 use stead_network::cni;
 
-use super::error::ConfigError;
+use super::error::Result;
 use super::settings::Settings;
 
 const PATH: &str = "client.cni_path";
 const CONFIG_DIR: &str = "client.cni_config_dir";
 const TIMEOUT: &str = "client.cni_timeout";
 
-pub(super) fn resolve(s: &Settings) -> Result<cni::Settings, ConfigError> {
+pub(super) fn resolve(s: &Settings) -> Result<cni::Settings> {
     let mut settings = cni::Settings::default();
     let text = |key: &str| s.text(key).filter(|text| !text.is_empty());
     if let Some(list) = text(PATH) {

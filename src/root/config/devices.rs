@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use stead_api::duration;
 use stead_client::device::{DeviceSettings, GpuSettings, UsbSettings};
 
-use super::error::ConfigError;
+use super::error::{ConfigError, Result};
 use super::settings::Settings;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub(super) fn known_keys(plugin: &str) -> &'static [&'static str] {
     }
 }
 
-pub(super) fn resolve(s: &Settings) -> Result<DeviceSettings, ConfigError> {
+pub(super) fn resolve(s: &Settings) -> Result<DeviceSettings> {
     let mut devices = DeviceSettings::default();
     let absolute = |key: &str, path: String| match PathBuf::from(path) {
         path if path.is_absolute() => Ok(path),
@@ -82,7 +82,7 @@ pub(super) fn resolve(s: &Settings) -> Result<DeviceSettings, ConfigError> {
 }
 
 /// Returns `allow_runtimes` of the `docker` plugin.
-pub(super) fn allow_runtimes(s: &Settings) -> Result<Vec<String>, ConfigError> {
+pub(super) fn allow_runtimes(s: &Settings) -> Result<Vec<String>> {
     let (plugins, key) = (s.plugins(), "allow_runtimes");
     let found = ["docker", "container"].into_iter().find_map(|name| {
         let config = plugins.get(name).filter(|config| config.contains_key(key))?;
@@ -111,7 +111,7 @@ impl Block<'_> {
         self.config.get(key).filter(|value| !value.is_null())
     }
 
-    fn flag(&self, key: &str, default: bool) -> Result<bool, ConfigError> {
+    fn flag(&self, key: &str, default: bool) -> Result<bool> {
         let Some(value) = self.get(key) else { return Ok(default) };
         let flag = value.as_bool().or_else(|| value.as_str()?.parse().ok());
         flag.ok_or_else(|| self.invalid(key, "true or false"))
@@ -122,18 +122,18 @@ impl Block<'_> {
         key: &str,
         expected: &str,
         parse: impl Fn(&Value) -> Option<T>,
-    ) -> Result<Vec<T>, ConfigError> {
+    ) -> Result<Vec<T>> {
         let Some(value) = self.get(key) else { return Ok(Vec::new()) };
         let items = value.as_array().and_then(|items| items.iter().map(parse).collect());
         items.ok_or_else(|| self.invalid(key, expected))
     }
 
-    fn texts(&self, key: &str) -> Result<Vec<String>, ConfigError> {
+    fn texts(&self, key: &str) -> Result<Vec<String>> {
         self.list(key, "a list of strings", |item| item.as_str().map(str::to_owned))
     }
 
     /// A string is hexadecimal, as `lsusb` prints it.
-    fn usb_ids(&self, key: &str) -> Result<Vec<u16>, ConfigError> {
+    fn usb_ids(&self, key: &str) -> Result<Vec<u16>> {
         self.list(key, "a list of USB IDs, such as [\"1a86\"] or [6790]", |item| {
             match item.as_str() {
                 Some(text) => u16::from_str_radix(text.trim_start_matches("0x"), 16).ok(),
@@ -142,7 +142,7 @@ impl Block<'_> {
         })
     }
 
-    fn period(&self) -> Result<Option<Duration>, ConfigError> {
+    fn period(&self) -> Result<Option<Duration>> {
         let key = "fingerprint_period";
         let parse = |value: &Value| {
             let period = value.as_str().and_then(|text| duration::parse(text).ok());
@@ -154,7 +154,7 @@ impl Block<'_> {
         self.get(key).map(parse).transpose()
     }
 
-    fn gpus(&self) -> Result<GpuSettings, ConfigError> {
+    fn gpus(&self) -> Result<GpuSettings> {
         Ok(GpuSettings {
             is_disabled: !self.flag("enabled", true)?,
             ignored_ids: self.texts("ignored_gpu_ids")?,
@@ -163,7 +163,7 @@ impl Block<'_> {
         })
     }
 
-    fn usb(&self) -> Result<Option<UsbSettings>, ConfigError> {
+    fn usb(&self) -> Result<Option<UsbSettings>> {
         let usb = UsbSettings {
             included_vendors: self.usb_ids("included_vendor_ids")?,
             excluded_vendors: self.usb_ids("excluded_vendor_ids")?,

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use super::syntax::SourceLocation;
 
+pub(crate) type Result<T, E = ConfigError> = std::result::Result<T, E>;
+
 /// Failure to load or validate the configuration.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

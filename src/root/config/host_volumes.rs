@@ -6,13 +6,10 @@ use std::path::PathBuf;
 use stead_client::volume::host::HostVolumeSettings;
 use stead_model::Nanos;
 
-use super::error::ConfigError;
+use super::error::Result;
 use super::settings::Settings;
 
-pub(super) fn resolve(
-    s: &Settings,
-    default: HostVolumeSettings,
-) -> Result<HostVolumeSettings, ConfigError> {
+pub(super) fn resolve(s: &Settings, default: HostVolumeSettings) -> Result<HostVolumeSettings> {
     const TIMEOUT: &str = "client.host_volume_plugin_timeout";
     let dir = |name: &str, default: PathBuf| match s.text(name).filter(|text| !text.is_empty()) {
         None => Ok(default),

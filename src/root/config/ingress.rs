@@ -12,7 +12,7 @@ use stead_routes::options::Options;
 use stead_routes::settings::{EntryKind, Traefik, UiHost, WEB, WEBSECURE};
 use stead_routes::table::{AccessLog, EntryPoint};
 
-use super::error::ConfigError;
+use super::error::Result;
 use super::ingress_udp::is_udp;
 use super::lenient;
 use super::settings::Settings;
@@ -22,7 +22,7 @@ pub(super) const MAX_ENTRY_POINTS: usize = 32;
 type Ingress = stead_routes::Settings;
 
 /// Resolves everything but `enabled` and the `acme` block.
-pub(super) fn resolve(s: &Settings) -> Result<Ingress, ConfigError> {
+pub(super) fn resolve(s: &Settings) -> Result<Ingress> {
     let mut ingress = Ingress { traefik: traefik(s)?, ..Ingress::default() };
     entry_points(s, &mut ingress)?;
     ingress.aliases = aliases(s, &ingress)?;
@@ -33,15 +33,13 @@ pub(super) fn resolve(s: &Settings) -> Result<Ingress, ConfigError> {
     }
     let size = "ingress.access_log_max_mb";
     let megabytes = s.number::<u16>(size)?.unwrap_or(10);
-    if megabytes == 0 {
-        return Err(s.invalid(size, "expected at least 1; hint: set `access_log = false`"));
-    }
+    s.reject(megabytes == 0, size, "expected at least 1; hint: set `access_log = false`")?;
     let log = AccessLog { max_bytes: u64::from(megabytes) << 20 };
     ingress.access_log = (s.flag("ingress.access_log") == Some(true)).then_some(log);
     Ok(ingress)
 }
 
-fn traefik(s: &Settings) -> Result<Option<Traefik>, ConfigError> {
+fn traefik(s: &Settings) -> Result<Option<Traefik>> {
     let path = "ingress.traefik_default_rule";
     let traefik = Traefik { default_rule: s.text(path) };
     let example = traefik.rule_for("web");
@@ -52,14 +50,14 @@ fn traefik(s: &Settings) -> Result<Option<Traefik>, ConfigError> {
     Ok((s.flag("ingress.traefik_tags") == Some(true)).then_some(traefik))
 }
 
-pub(super) fn ranges(s: &Settings, path: &str) -> Result<Option<Vec<IpNet>>, ConfigError> {
+pub(super) fn ranges(s: &Settings, path: &str) -> Result<Option<Vec<IpNet>>> {
     let parse = |text: &String| ip_ranges(text).map_err(|reason| s.invalid(path, &reason));
     let sets = s.list(path).iter().map(parse).collect::<Result<Vec<_>, _>>()?;
     Ok(s.get(path).map(|_| sets.concat()))
 }
 
 /// Returns the labels of the blocks at `path`. Tags refer to them in any case.
-pub(super) fn labels(s: &Settings, path: &str) -> Result<Vec<String>, ConfigError> {
+pub(super) fn labels(s: &Settings, path: &str) -> Result<Vec<String>> {
     let mut labels: Vec<String> = Vec::new();
     for label in s.blocks(path) {
         let invalid = |reason| Err(s.invalid(&format!("{path}.{label}"), reason));
@@ -75,7 +73,7 @@ pub(super) fn labels(s: &Settings, path: &str) -> Result<Vec<String>, ConfigErro
     Ok(labels)
 }
 
-fn entry_points(s: &Settings, ingress: &mut Ingress) -> Result<(), ConfigError> {
+fn entry_points(s: &Settings, ingress: &mut Ingress) -> Result<()> {
     let trusted = ranges(s, "ingress.trusted_proxies")?.unwrap_or_default();
     for entry_point in &mut ingress.entry_points {
         entry_point.trusted_proxies.clone_from(&trusted);
@@ -118,7 +116,7 @@ fn entry_points(s: &Settings, ingress: &mut Ingress) -> Result<(), ConfigError> 
     Ok(())
 }
 
-fn aliases(s: &Settings, ingress: &Ingress) -> Result<BTreeMap<String, String>, ConfigError> {
+fn aliases(s: &Settings, ingress: &Ingress) -> Result<BTreeMap<String, String>> {
     let mut aliases = BTreeMap::new();
     let labels = s.blocks("ingress.entry_point");
     for label in &labels {
@@ -150,7 +148,7 @@ pub(super) fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
     a == b || a.port() == b.port() && (includes(a, b) || includes(b, a))
 }
 
-fn kind(s: &Settings, block: &str, name: &str, at: SocketAddr) -> Result<EntryKind, ConfigError> {
+fn kind(s: &Settings, block: &str, name: &str, at: SocketAddr) -> Result<EntryKind> {
     let (path, redirect) = (format!("{block}.protocol"), format!("{block}.redirect_to_https"));
     let is_secure = name != WEB && (matches!(name, WEBSECURE | "https") || at.port() == 443);
     let default = if is_secure { "https" } else { "http" };
@@ -168,7 +166,7 @@ fn kind(s: &Settings, block: &str, name: &str, at: SocketAddr) -> Result<EntryKi
     }
 }
 
-fn middlewares(s: &Settings) -> Result<BTreeMap<String, Vec<Middleware>>, ConfigError> {
+fn middlewares(s: &Settings) -> Result<BTreeMap<String, Vec<Middleware>>> {
     let mut definitions = BTreeMap::new();
     let labels = labels(s, "ingress.middleware")?;
     for label in &labels {
@@ -249,13 +247,11 @@ pub(super) fn local_name(name: &str) -> String {
     name.strip_suffix("@file").unwrap_or(name).to_ascii_lowercase()
 }
 
-fn ui(s: &Settings, ingress: &Ingress) -> Result<Option<UiHost>, ConfigError> {
+fn ui(s: &Settings, ingress: &Ingress) -> Result<Option<UiHost>> {
     let (path, list) = ("ingress.ui_host", "ingress.ui_middlewares");
     let Some(text) = s.text(path).filter(|text| !text.is_empty()) else { return Ok(None) };
     let host = stead_routes::host::parse(&text).map_err(|reason| s.invalid(path, &reason))?;
-    if host.starts_with('*') {
-        return Err(s.invalid(path, "expected one name, not a wildcard"));
-    }
+    s.reject(host.starts_with('*'), path, "expected one name, not a wildcard")?;
     let middlewares: Vec<String> = s.list(list).iter().map(|name| local_name(name)).collect();
     if let Some(name) = middlewares.iter().find(|name| !ingress.middlewares.contains_key(*name)) {
         return Err(s.invalid(list, &format!("unknown middleware {name:?}")));

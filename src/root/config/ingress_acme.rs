@@ -12,7 +12,7 @@ use stead_routes::acme_settings::{
     Provider, Secret, Tsig, TsigAlgorithm, Zone,
 };
 
-use super::error::ConfigError;
+use super::error::{ConfigError, Result};
 use super::settings::Settings;
 
 const DNS_PORT: u16 = 53;
@@ -22,7 +22,7 @@ const CLOUDFLARE_API: &str = "https://api.cloudflare.com/client/v4";
 const HETZNER_API: &str = "https://api.hetzner.cloud/v1";
 
 /// Resolves the block. A development agent has no default directory.
-pub(super) fn resolve(settings: &Settings, is_dev: bool) -> Result<AcmeSettings, ConfigError> {
+pub(super) fn resolve(settings: &Settings, is_dev: bool) -> Result<AcmeSettings> {
     let block = Block { settings, path: "ingress.acme".to_owned() };
     let directory = match block.text("directory").as_deref() {
         None => (!is_dev).then(|| LETS_ENCRYPT.to_owned()),
@@ -60,7 +60,7 @@ pub(super) fn resolve(settings: &Settings, is_dev: bool) -> Result<AcmeSettings,
     })
 }
 
-fn zone(settings: &Settings, label: &str) -> Result<Zone, ConfigError> {
+fn zone(settings: &Settings, label: &str) -> Result<Zone> {
     let block = Block { settings, path: format!("ingress.acme.dns.{label}") };
     let invalid = || settings.invalid(&block.path, "expected a zone such as `example.com`");
     let name = domain(label).ok_or_else(invalid)?;
@@ -95,7 +95,7 @@ fn zone(settings: &Settings, label: &str) -> Result<Zone, ConfigError> {
     })
 }
 
-fn api(block: &Block<'_>, default: &str) -> Result<Api, ConfigError> {
+fn api(block: &Block<'_>, default: &str) -> Result<Api> {
     let endpoint = block.settings.text_or(None, &block.key("endpoint"), default);
     if !is_url(&endpoint, &["https", "http"]) {
         return Err(block.expected("endpoint", "a URL without a user name"));
@@ -105,7 +105,7 @@ fn api(block: &Block<'_>, default: &str) -> Result<Api, ConfigError> {
     Ok(Api { endpoint: endpoint.trim_end_matches('/').to_owned(), token })
 }
 
-fn tsig(block: &Block<'_>) -> Result<Tsig, ConfigError> {
+fn tsig(block: &Block<'_>) -> Result<Tsig> {
     let server = block.text("server").map(|server| match dns_server(&server) {
         Some(address) => address.to_string(),
         None if server.contains(':') => server,
@@ -167,7 +167,7 @@ impl Block<'_> {
         self.settings.invalid(&self.key(name), &format!("expected {expected}"))
     }
 
-    fn file(&self, name: &str) -> Result<Option<PathBuf>, ConfigError> {
+    fn file(&self, name: &str) -> Result<Option<PathBuf>> {
         match self.text(name).map(PathBuf::from) {
             Some(path) if path.is_relative() => Err(self.expected(name, "an absolute path")),
             path => Ok(path),
@@ -175,7 +175,7 @@ impl Block<'_> {
     }
 
     /// Reads the setting `name`, or its alternative `name_file`.
-    fn secret(&self, name: &str) -> Result<Option<Secret>, ConfigError> {
+    fn secret(&self, name: &str) -> Result<Option<Secret>> {
         match (self.text(name), self.file(&format!("{name}_file"))?) {
             (Some(_), Some(_)) => {
                 Err(self.expected(name, &format!("only one of `{name}` and `{name}_file`")))
@@ -189,7 +189,7 @@ impl Block<'_> {
         name: &str,
         expected: &str,
         convert: impl Fn(&str) -> Option<T>,
-    ) -> Result<Vec<T>, ConfigError> {
+    ) -> Result<Vec<T>> {
         let list = self.settings.list(&self.key(name));
         let converted: Option<_> = list.iter().map(|text| convert(text)).collect();
         converted.ok_or_else(|| self.expected(name, expected))
@@ -200,7 +200,7 @@ impl Block<'_> {
 mod tests {
     use super::*;
 
-    fn resolved(body: &str, is_dev: bool) -> Result<AcmeSettings, ConfigError> {
+    fn resolved(body: &str, is_dev: bool) -> Result<AcmeSettings> {
         let text = format!("ingress {{\nacme {{\n{body}\n}}\n}}\n");
         resolve(&super::super::changes::merge(&[("a.hcl".to_owned(), text)])?, is_dev)
     }

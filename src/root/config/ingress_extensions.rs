@@ -3,21 +3,21 @@
 
 use stead_routes::extensions::{EntryOptions, SettingsExtensions};
 
-use super::error::ConfigError;
+use super::error::Result;
 use super::settings::Settings;
 
 /// Returns the extensions of `ingress`, which was resolved from the same `files`.
 pub fn ingress_extensions(
     files: &[(String, String)],
     ingress: &stead_routes::Settings,
-) -> Result<SettingsExtensions, ConfigError> {
+) -> Result<SettingsExtensions> {
     resolve(&super::changes::merge(files)?, ingress)
 }
 
 pub(super) fn resolve(
     s: &Settings,
     ingress: &stead_routes::Settings,
-) -> Result<SettingsExtensions, ConfigError> {
+) -> Result<SettingsExtensions> {
     let mut extensions = SettingsExtensions::default();
     extensions.protect_ports = s.flag("ingress.protect_ports");
     let labels = s.blocks("ingress.entry_point");

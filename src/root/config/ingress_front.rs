@@ -4,12 +4,12 @@
 use stead_routes::IpNet;
 use stead_routes::front::FrontOptions;
 
-use super::error::ConfigError;
+use super::error::Result;
 use super::ingress::ranges;
 use super::settings::Settings;
 
 /// Returns the options of the entry point that is configured at the path `block`.
-pub(super) fn resolve(s: &Settings, block: &str) -> Result<FrontOptions, ConfigError> {
+pub(super) fn resolve(s: &Settings, block: &str) -> Result<FrontOptions> {
     let mut options = FrontOptions::default();
     options.proxy_protocol_from = inherited(s, block, "proxy_protocol_from")?;
     options.tcp_proxies = inherited(s, block, "tcp_proxies")?;
@@ -38,7 +38,7 @@ pub(super) fn warnings(s: &Settings) -> Vec<String> {
     paths.iter().map(|path| s.invalid(path, reason).to_string()).collect()
 }
 
-fn inherited(s: &Settings, block: &str, key: &str) -> Result<Vec<IpNet>, ConfigError> {
+fn inherited(s: &Settings, block: &str, key: &str) -> Result<Vec<IpNet>> {
     let shared = ranges(s, &format!("ingress.{key}"))?;
     Ok(ranges(s, &format!("{block}.{key}"))?.or(shared).unwrap_or_default())
 }

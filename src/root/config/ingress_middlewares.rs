@@ -6,7 +6,7 @@ use stead_routes::middleware::Middleware;
 use stead_routes::middleware::parse::{MAX_STEPS, origin};
 use stead_routes::settings::EntryKind;
 
-use super::error::ConfigError;
+use super::error::Result;
 use super::ingress::local_name;
 use super::settings::Settings;
 
@@ -14,7 +14,7 @@ pub(super) fn resolve(
     s: &Settings,
     ingress: &stead_routes::Settings,
     extensions: &mut SettingsExtensions,
-) -> Result<(), ConfigError> {
+) -> Result<()> {
     for label in s.blocks("ingress.entry_point") {
         let (block, name) = (format!("ingress.entry_point.{label}"), label.to_ascii_lowercase());
         let path = format!("{block}.middlewares");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use stead_routes::external::{Server, Service, check_tags, tls_option_names};
 use stead_routes::table::Protocol;
 
-use super::error::ConfigError;
+use super::error::Result;
 use super::ingress::labels;
 use super::settings::Settings;
 
@@ -14,7 +14,7 @@ const MAX_BLOCKS: usize = 256;
 pub(super) fn resolve(
     s: &Settings,
     ingress: &stead_routes::Settings,
-) -> Result<BTreeMap<String, Service>, ConfigError> {
+) -> Result<BTreeMap<String, Service>> {
     let mut services = BTreeMap::new();
     for label in labels(s, "ingress.service")? {
         let path = |key: &str| format!("ingress.service.{label}.{key}");

@@ -4,26 +4,24 @@ use std::collections::BTreeMap;
 
 use stead_routes::tls_options::{ClientAuth, PemFile, TlsOptions};
 
-use super::error::ConfigError;
+use super::error::Result;
 use super::ingress::labels;
 use super::settings::Settings;
 
 const MAX_BLOCKS: usize = 32;
 const MAX_FILES: usize = 16;
 
-pub(super) fn resolve(s: &Settings) -> Result<BTreeMap<String, TlsOptions>, ConfigError> {
+pub(super) fn resolve(s: &Settings) -> Result<BTreeMap<String, TlsOptions>> {
     let path = "ingress.tls_options";
     let labels = labels(s, path)?;
-    if labels.len() > MAX_BLOCKS {
-        return Err(s.invalid(path, &format!("more than {MAX_BLOCKS} blocks")));
-    }
+    s.reject(labels.len() > MAX_BLOCKS, path, &format!("more than {MAX_BLOCKS} blocks"))?;
     let named = |label: &String| {
         block(s, &format!("{path}.{label}")).map(|it| (label.to_ascii_lowercase(), it))
     };
     labels.iter().map(named).collect()
 }
 
-fn block(s: &Settings, block: &str) -> Result<TlsOptions, ConfigError> {
+fn block(s: &Settings, block: &str) -> Result<TlsOptions> {
     let [authorities, revocations, auth, version] =
         ["client_ca_files", "client_crl_files", "client_auth", "min_version"]
             .map(|key| format!("{block}.{key}"));
@@ -47,7 +45,7 @@ fn block(s: &Settings, block: &str) -> Result<TlsOptions, ConfigError> {
     Ok(options)
 }
 
-fn files(s: &Settings, path: &str) -> Result<Vec<PemFile>, ConfigError> {
+fn files(s: &Settings, path: &str) -> Result<Vec<PemFile>> {
     let files = s.list(path);
     if files.len() > MAX_FILES || files.iter().any(|file| !file.starts_with('/')) {
         return Err(s.invalid(path, &format!("expected absolute paths, at most {MAX_FILES}")));

@@ -7,7 +7,7 @@ use stead_routes::settings::{EntryKind, WEB, WEBSECURE};
 use stead_routes::table::EntryPoint;
 use stead_routes::udp::{HTTP3_SUFFIX, UdpEntryPoint, Usage};
 
-use super::error::ConfigError;
+use super::error::Result;
 use super::ingress::{MAX_ENTRY_POINTS, listen_address, overlap, ranges};
 use super::settings::Settings;
 
@@ -26,7 +26,7 @@ pub(super) fn is_udp(s: &Settings, label: &str) -> bool {
 pub(super) fn resolve(
     s: &Settings,
     ingress: &stead_routes::Settings,
-) -> Result<Vec<UdpEntryPoint>, ConfigError> {
+) -> Result<Vec<UdpEntryPoint>> {
     let (labels, mut all) = (s.blocks(BLOCKS), Vec::<UdpEntryPoint>::new());
     for entry in &ingress.entry_points {
         let label = labels.iter().find(|label| label.eq_ignore_ascii_case(&entry.name));
@@ -57,17 +57,13 @@ fn http3(
     block: &str,
     entry: &EntryPoint,
     kind: EntryKind,
-) -> Result<Option<UdpEntryPoint>, ConfigError> {
+) -> Result<Option<UdpEntryPoint>> {
     let [switch, port, timeout] =
         ["http3", "http3_advertised_port", "udp_timeout"].map(|key| format!("{block}.{key}"));
-    if s.get(&timeout).is_some() {
-        return Err(s.invalid(&timeout, "it needs `protocol = \"udp\"`"));
-    }
+    s.reject(s.get(&timeout).is_some(), &timeout, "it needs `protocol = \"udp\"`")?;
     let default = kind == EntryKind::Https && s.flag("ingress.http3") == Some(true);
     let is_on = s.flag(&switch).unwrap_or(default);
-    if is_on && kind != EntryKind::Https {
-        return Err(s.invalid(&switch, "it needs `protocol = \"https\"`"));
-    }
+    s.reject(is_on && kind != EntryKind::Https, &switch, "it needs `protocol = \"https\"`")?;
     let advertised_port = match s.number::<u16>(&port)? {
         Some(0) => return Err(s.invalid(&port, "expected a port from 1 to 65535")),
         Some(_) if !is_on => return Err(s.invalid(&port, "it needs `http3 = true`")),
@@ -77,7 +73,7 @@ fn http3(
     Ok(is_on.then(|| UdpEntryPoint::new(base, Usage::Http3 { advertised_port })))
 }
 
-fn entry_point(s: &Settings, label: &str) -> Result<UdpEntryPoint, ConfigError> {
+fn entry_point(s: &Settings, label: &str) -> Result<UdpEntryPoint> {
     let (block, name) = (format!("{BLOCKS}.{label}"), label.to_ascii_lowercase());
     let path = |key: &str| format!("{block}.{key}");
     if matches!(name.as_str(), WEB | WEBSECURE) {

@@ -5,6 +5,8 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use std::ops::RangeInclusive;
+
 use serde_json::Value;
 use stead_model::Nanos;
 
@@ -76,6 +78,12 @@ pub(super) fn flag(value: &Value) -> Option<bool> {
 
 pub(super) fn number<T: std::str::FromStr>(value: &Value) -> Option<T> {
     text(value)?.parse().ok()
+}
+
+/// Parses a number, or a range such as `10-15`.
+pub(super) fn range<T: std::str::FromStr + Ord>(text: &str) -> Option<RangeInclusive<T>> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    Some(first.trim().parse().ok()?..=last.trim().parse().ok()?).filter(|it| !it.is_empty())
 }
 
 /// Converts a non-negative duration, or a number of seconds.

@@ -10,7 +10,7 @@
 mod address_template;
 mod addresses;
 pub mod admin_socket;
-mod autoscaler;
+pub mod autoscaler;
 mod block;
 mod changes;
 pub mod client;
@@ -34,7 +34,7 @@ pub mod last_config;
 mod legacy;
 mod lenient;
 pub mod machine;
-mod mesh;
+pub mod mesh;
 mod options;
 mod plugin;
 mod plugin_settings;
@@ -139,9 +139,9 @@ pub struct Config {
     /// The `ingress` block.
     pub ingress: stead_routes::Settings,
     /// The `autoscaler` block.
-    pub autoscaler: stead_autoscaler::settings::Settings,
+    pub autoscaler: autoscaler::AutoscalerConfig,
     /// The `mesh` block.
-    pub mesh: stead_mesh::plan::Settings,
+    pub mesh: mesh::MeshConfig,
     /// The `consul` block.
     pub consul: stead_consul::ConsulConfig,
     /// The `vault` block.
@@ -214,18 +214,7 @@ pub fn resolve(
     options: &Options,
     host_facts: &HostFacts,
 ) -> Result<Config, ConfigError> {
-    resolve_for_data_dir(files, options, host_facts, |_| false)
-}
-
-/// Like [`resolve`], but a data directory for which `is_upgraded` returns true keeps the defaults
-/// of 0.1.0.
-pub(crate) fn resolve_for_data_dir(
-    files: &[(String, String)],
-    options: &Options,
-    host_facts: &HostFacts,
-    is_upgraded: fn(&Path) -> bool,
-) -> Result<Config, ConfigError> {
-    let mut config = resolve_with_history(files, options, host_facts, is_upgraded, |_| Vec::new())?;
+    let mut config = resolve_with_history(files, options, host_facts, |_| false, |_| Vec::new())?;
     if config.ingress.enabled && ingress_extensions(files, &config.ingress)?.restricts_access() {
         config.ingress.enabled = false;
         let text = "the ingress is off, because `Config` cannot hold its access restrictions; hint: \
@@ -235,7 +224,8 @@ pub(crate) fn resolve_for_data_dir(
     Ok(config)
 }
 
-/// Like [`resolve_for_data_dir`], but an address template that matches nothing on the host is tried
+/// Like [`resolve`], but a data directory for which `is_upgraded` returns true keeps the defaults
+/// of 0.1.0, and an address template that matches nothing on the host is tried
 /// on the `last_used` addresses of the data directory. The caller must apply [`ingress_extensions()`].
 pub fn resolve_with_history(
     files: &[(String, String)],
@@ -266,8 +256,8 @@ impl ConfigResolver<'_> {
         let bind = bind.unwrap_or_else(|| "127.0.0.1".to_owned());
         let http_bind = self.addresses("addresses.http", &bind)?;
         let rpc_bind = self.addresses("addresses.rpc", &bind)?[0];
-        let http_port = s.number("ports.http")?.unwrap_or(HTTP_PORT);
-        let rpc_port = s.number("ports.rpc")?.unwrap_or(4647);
+        let http_port = s.number_or("ports.http", HTTP_PORT)?;
+        let rpc_port = s.number_or("ports.rpc", 4647)?;
         let datacenter = s.text_or(o.datacenter.as_ref(), "datacenter", "dc1");
         if datacenter.is_empty() || datacenter.contains(['*', '\0']) {
             return Err(s.invalid("datacenter", "expected a non-empty name without `*`"));
@@ -337,9 +327,7 @@ impl ConfigResolver<'_> {
             let text = format!("invalid -data-dir {}: expected an absolute path", dir.display());
             return Err(ConfigError::Settled(text));
         }
-        if !data_dir.is_absolute() {
-            return Err(self.settings.invalid("data_dir", "expected an absolute path"));
-        }
+        self.settings.reject(!data_dir.is_absolute(), "data_dir", "expected an absolute path")?;
         Ok(data_dir)
     }
 
@@ -462,11 +450,7 @@ impl ConfigResolver<'_> {
         if !is_set("ca_file") && (s.flag("tls.http") == Some(true) || !is_for_agents) {
             return Ok(Some(TlsFiles::own(&data_dir.join("tls"))));
         }
-        let file = |path: &str| {
-            s.text(path)
-                .map(PathBuf::from)
-                .ok_or_else(|| s.invalid("tls.rpc", &format!("`{path}` is required")))
-        };
+        let file = |path| s.file_for("tls.rpc", path);
         let (ca, cert) = (file("tls.ca_file")?, file("tls.cert_file")?);
         Ok(Some(TlsFiles { ca, cert, key: file("tls.key_file")?, is_own: false }))
     }
@@ -477,10 +461,7 @@ impl ConfigResolver<'_> {
         if s.flag("tls.http") != Some(true) {
             return Ok(None);
         }
-        let file = |path: &str| {
-            let found = s.text(path).map(PathBuf::from);
-            found.ok_or_else(|| s.invalid("tls.http", &format!("`{path}` is required")))
-        };
+        let file = |path| s.file_for("tls.http", path);
         let verifies_clients = s.flag("tls.verify_https_client") == Some(true);
         let clients = verifies_clients.then(|| file("tls.ca_file")).transpose()?;
         Ok(Some(HttpsFiles { cert: file("tls.cert_file")?, key: file("tls.key_file")?, clients }))

@@ -1,13 +1,14 @@
 //! Resolves the `mesh` block. Pure: no I/O, clock or randomness.
 
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use stead_mesh::{Backend, plan};
 use stead_model::exposure::{is_private, is_public};
 
-use super::error::ConfigError;
+use super::error::Result;
 use super::settings::Settings;
 
 const ADVERTISE: &str = "mesh.advertise";
@@ -17,13 +18,65 @@ const MAX_BYPASS_PORTS: usize = 16;
 /// The lower bound is IPv6's minimum.
 const MTU_RANGE: RangeInclusive<u32> = 1280..=9000;
 const KEY_ROTATION_SECS: RangeInclusive<i64> = 3600..=365 * 24 * 3600;
+/// Default UDP port.
+pub const DEFAULT_PORT: u16 = 4649;
 
-pub(super) fn resolve(s: &Settings) -> Result<plan::Settings, ConfigError> {
-    let defaults = plan::Settings::default();
-    let port = s.number("mesh.port")?.unwrap_or(defaults.port);
-    if port == 0 {
-        return Err(s.invalid("mesh.port", "expected a port from 1 to 65535"));
+/// The `mesh` block of an agent's configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MeshConfig {
+    /// Whether this node takes part while the cluster's mesh is on.
+    pub enabled: bool,
+    /// UDP port.
+    pub port: u16,
+    /// The endpoint that other nodes dial, instead of the node's addresses.
+    pub advertise: Option<SocketAddr>,
+    /// TCP ports that stay outside the mesh, besides those of the servers. The leader's list applies.
+    pub bypass_ports: Vec<u16>,
+    /// Age at which the node's key is replaced, in seconds.
+    pub key_rotation_secs: i64,
+    /// `None` derives the MTU from the paths.
+    pub mtu: Option<u32>,
+    /// `None` prefers the kernel.
+    pub backend: Option<Backend>,
+}
+
+impl Default for MeshConfig {
+    fn default() -> Self {
+        Self {
+            enabled: true,
+            port: DEFAULT_PORT,
+            advertise: None,
+            bypass_ports: vec![22],
+            key_rotation_secs: 30 * 24 * 60 * 60,
+            mtu: None,
+            backend: None,
+        }
     }
+}
+
+/// Implementation of the protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Backend {
+    /// The kernel's module.
+    Kernel,
+    /// The process `stead-mesh`, on a TUN device.
+    Userspace,
+}
+
+impl fmt::Display for Backend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Kernel => "kernel",
+            Self::Userspace => "userspace",
+        })
+    }
+}
+
+pub(super) fn resolve(s: &Settings) -> Result<MeshConfig> {
+    let defaults = MeshConfig::default();
+    let port = s.number_or("mesh.port", defaults.port)?;
+    s.reject(port == 0, "mesh.port", "expected a port from 1 to 65535")?;
     let mtu = s.number("mesh.mtu")?;
     if mtu.is_some_and(|mtu| !MTU_RANGE.contains(&mtu)) {
         return Err(s.invalid("mesh.mtu", "expected a number from 1280 to 9000"));
@@ -41,7 +94,7 @@ pub(super) fn resolve(s: &Settings) -> Result<plan::Settings, ConfigError> {
             return Err(s.invalid("mesh.backend", "expected `auto`, `kernel` or `userspace`"));
         }
     };
-    Ok(plan::Settings {
+    Ok(MeshConfig {
         enabled: s.flag("mesh.enabled").unwrap_or(defaults.enabled),
         port,
         advertise: advertise(s, port)?,
@@ -52,7 +105,7 @@ pub(super) fn resolve(s: &Settings) -> Result<plan::Settings, ConfigError> {
     })
 }
 
-fn advertise(s: &Settings, port: u16) -> Result<Option<SocketAddr>, ConfigError> {
+fn advertise(s: &Settings, port: u16) -> Result<Option<SocketAddr>> {
     let Some(text) = s.text(ADVERTISE) else { return Ok(None) };
     let with_port = || text.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, port));
     let is_valid = |it: &SocketAddr| it.port() != 0 && (is_private(it.ip()) || is_public(it.ip()));
@@ -61,7 +114,7 @@ fn advertise(s: &Settings, port: u16) -> Result<Option<SocketAddr>, ConfigError>
     endpoint.map(Some).ok_or_else(|| s.invalid(ADVERTISE, expected))
 }
 
-fn bypass_ports(s: &Settings) -> Result<Option<Vec<u16>>, ConfigError> {
+fn bypass_ports(s: &Settings) -> Result<Option<Vec<u16>>> {
     let Some(value) = s.get(BYPASS_PORTS) else { return Ok(None) };
     let port = |item: &Value| u16::try_from(item.as_u64()?).ok().filter(|port| *port != 0);
     let list = value.as_array().filter(|list| list.len() <= MAX_BYPASS_PORTS);

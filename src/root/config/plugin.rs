@@ -7,14 +7,13 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
 use stead_api::duration;
 use stead_model::task::{CONTAINERD, DERIVED_DRIVERS, DRIVERS};
 
-use super::error::ConfigError;
+use super::error::Result;
 use super::lenient;
 use super::settings::Settings;
 
@@ -46,8 +45,9 @@ impl<'a> Plugins<'a> {
         PODMAN_PLUGINS.iter().find_map(|name| self.get(name, key))
     }
 
-    /// Returns a setting of the node's registry credentials.
-    fn auth(&self, key: &str) -> Option<&str> {
+    /// Returns a setting of the node's registry credentials: the name of the credential `helper`,
+    /// or in `config` the path of Docker's `config.json`.
+    pub(super) fn auth(&self, key: &str) -> Option<&str> {
         let mut blocks = self.container("auth").into_iter().chain(self.podman("auth"));
         blocks.find_map(|auth| auth.get(key)?.as_str())
     }
@@ -165,10 +165,7 @@ impl<'a> Plugins<'a> {
 
     /// Returns the retention of an image after its last task (`gc { image_delay = "3m" }`), or
     /// `None` if `gc { image = false }` disables collection.
-    pub(super) fn image_delay(
-        &self,
-        default: Option<Duration>,
-    ) -> Result<Option<Duration>, ConfigError> {
+    pub(super) fn image_delay(&self, default: Option<Duration>) -> Result<Option<Duration>> {
         let Some(gc) = self.container("gc") else { return Ok(default) };
         if gc["image"] == false {
             return Ok(None);
@@ -181,17 +178,5 @@ impl<'a> Plugins<'a> {
                 Err(self.settings.invalid("plugin.docker.config.gc.image_delay", &reason))
             }
         }
-    }
-
-    /// Returns the name of the credential helper, from `auth { helper = "…" }`.
-    pub(super) fn credential_helper(&self) -> Option<String> {
-        let name = self.auth("helper")?;
-        (!name.is_empty()).then(|| name.to_owned())
-    }
-
-    /// Returns the path of Docker's `config.json` with registry credentials, from
-    /// `auth { config = "…" }`.
-    pub(super) fn docker_config(&self) -> Option<PathBuf> {
-        self.auth("config").map(PathBuf::from)
     }
 }

@@ -70,7 +70,7 @@ fn qemu(block: &mut Block<'_, '_>, qemu: &mut QemuSettings) {
     }
 }
 
-fn strings(value: &Value) -> Option<Vec<String>> {
+pub(super) fn strings(value: &Value) -> Option<Vec<String>> {
     value.as_array()?.iter().map(lenient::text).collect()
 }
 

@@ -10,7 +10,7 @@ use stead_model::exposure::{DEFAULT_NETWORK, DEFAULT_PUBLIC_PORTS, DefaultScope}
 
 use super::HostFacts;
 use super::client::ClientRole;
-use super::error::ConfigError;
+use super::error::Result;
 use super::settings::Settings;
 
 const WILDCARD: &str = "client.bind_wildcard_default_host_network";
@@ -25,7 +25,7 @@ pub(super) fn resolve(
     s: &Settings,
     rpc_advertise: &str,
     host: &HostFacts,
-) -> Result<Vec<String>, ConfigError> {
+) -> Result<Vec<String>> {
     let node = &client.node;
     let has_interface = !node.network_interface.is_empty();
     let network = node.host_networks.get(DEFAULT_NETWORK).filter(|it| it.selects_addresses());
@@ -66,21 +66,16 @@ pub(super) fn resolve(
 }
 
 /// Parses `public_ports`, a list of ports and ranges such as `[80, 443, "8000-8010"]`.
-fn public_ports(s: &Settings) -> Result<Option<Vec<u16>>, ConfigError> {
+fn public_ports(s: &Settings) -> Result<Option<Vec<u16>>> {
     let invalid = |reason: &str| s.invalid(PUBLIC_PORTS, reason);
     let Some(value) = s.get(PUBLIC_PORTS) else { return Ok(None) };
     let list = value.as_array().ok_or_else(|| invalid("expected a list such as [80, 443]"))?;
     let mut ports = BTreeSet::new();
     for item in list {
         let text = if let Value::String(text) = item { text.clone() } else { item.to_string() };
-        let (first, last) = text.split_once('-').unwrap_or((text.as_str(), text.as_str()));
-        match (first.trim().parse::<u16>(), last.trim().parse::<u16>()) {
-            (Ok(first), Ok(last)) if first > 0 && first <= last => ports.extend(first..=last),
-            _ => {
-                let expected = "expected a port from 1 to 65535, or a range such as \"8000-8010\"";
-                return Err(invalid(&format!("invalid port {item}: {expected}")));
-            }
-        }
+        let range = super::lenient::range::<u16>(&text).filter(|it| *it.start() > 0);
+        let expected = "expected a port from 1 to 65535, or a range such as \"8000-8010\"";
+        ports.extend(range.ok_or_else(|| invalid(&format!("invalid port {item}: {expected}")))?);
         if ports.len() > MAX_PUBLIC_PORTS {
             return Err(invalid(&format!("expected at most {MAX_PUBLIC_PORTS} ports")));
         }

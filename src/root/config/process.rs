@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::Value;
 use stead_model::Nanos;
 
-use super::error::ConfigError;
+use super::error::Result;
 use super::lenient::{self, Lenient};
 use super::options::Options;
 use super::settings::Settings;
@@ -81,7 +81,7 @@ impl ProcessConfig {
     }
 }
 
-pub(super) fn log_level(s: &Settings, options: &Options) -> Result<String, ConfigError> {
+pub(super) fn log_level(s: &Settings, options: &Options) -> Result<String> {
     let default = if options.dev { "debug" } else { "info" };
     match s.text_or(options.log_level.as_ref(), "log_level", default).to_lowercase().as_str() {
         level @ ("trace" | "debug" | "info" | "warn" | "error" | "off") => Ok(level.to_owned()),

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use stead_routes::extensions::SettingsExtensions;
 use stead_sys::{text, text_file};
 
-use super::error::ConfigError;
+use super::error::{ConfigError, Result};
 
 /// Maximum total size of the CAs and revocation lists, which are part of each table of the proxy.
 const MAX_TLS_BYTES: usize = 4 << 20;
 
 /// Returns the name and content of each file, in merge order.
-pub fn read(paths: &[PathBuf]) -> Result<Vec<(String, String)>, ConfigError> {
+pub fn read(paths: &[PathBuf]) -> Result<Vec<(String, String)>> {
     let mut files = Vec::new();
     for path in paths {
         let failed = |source| ConfigError::Read { path: path.clone(), source };
@@ -51,7 +51,7 @@ pub fn tls_files(ingress: &mut SettingsExtensions) {
     }
 }
 
-fn text(path: &Path) -> Result<(String, String), ConfigError> {
+fn text(path: &Path) -> Result<(String, String)> {
     let text = text_file::read(path)
         .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
     Ok((path.display().to_string(), text))

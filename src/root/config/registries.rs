@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use stead_image::RegistrySources;
 
 use super::client::ClientRole;
-use super::error::ConfigError;
+use super::error::Result;
 use super::plugin::Plugins;
 use super::settings::Settings;
 
 /// Resolves the registry mirrors and the credential helper.
-pub(super) fn sources(s: &Settings, plugins: &Plugins<'_>) -> Result<RegistrySources, ConfigError> {
+pub(super) fn sources(s: &Settings, plugins: &Plugins<'_>) -> Result<RegistrySources> {
     let (path, mut sources) = ("client.registry_mirrors", RegistrySources::default());
     for text in s.list(path) {
         let mirror = text.parse::<stead_image::Mirror>();
         sources.mirrors.push(mirror.map_err(|error| s.invalid(path, &error.to_string()))?);
     }
-    sources.credential_helper = plugins.credential_helper();
+    sources.credential_helper = plugins.auth("helper").filter(|it| !it.is_empty()).map(Into::into);
     Ok(sources)
 }
 

@@ -8,7 +8,7 @@ use stead_server::leader::gc::Thresholds;
 use stead_server::leader::heartbeat::HeartbeatConfig;
 use stead_sys::address;
 
-use super::error::ConfigError;
+use super::error::Result;
 use super::options::Options;
 use super::settings::Settings;
 use super::{Config, ReplicationConfig};
@@ -39,7 +39,7 @@ pub struct ServerRole {
 }
 
 impl ServerRole {
-    pub(super) fn resolve(s: &Settings, options: &Options) -> Result<Self, ConfigError> {
+    pub(super) fn resolve(s: &Settings, options: &Options) -> Result<Self> {
         let mut join = s.servers(&[
             "server.server_join.retry_join",
             "server.server_join.start_join",
@@ -64,8 +64,7 @@ impl ServerRole {
                 grace: or("server.heartbeat_grace", pace.grace)?,
                 failover_ttl: or("server.failover_heartbeat_ttl", pace.failover_ttl)?,
                 max_per_second: s
-                    .number("server.max_heartbeats_per_second")?
-                    .unwrap_or(pace.max_per_second),
+                    .number_or("server.max_heartbeats_per_second", pace.max_per_second)?,
             },
             keep: Thresholds {
                 eval: or("server.eval_gc_threshold", keep.eval)?,
@@ -99,7 +98,7 @@ impl ServerRole {
 
     /// Checks that the agent's configuration allows this server to be part of a multi-server
     /// cluster.
-    pub(super) fn check(&self, s: &Settings, agent: &Config) -> Result<(), ConfigError> {
+    pub(super) fn check(&self, s: &Settings, agent: &Config) -> Result<()> {
         let reason = if self.bootstrap_expect == 1 && self.join.is_empty() {
             return Ok(());
         } else if agent.ephemeral {
@@ -148,14 +147,14 @@ pub(super) fn replication(s: &Settings) -> ReplicationConfig {
 
 /// Resolves the job limits, with Nomad's bounds. 0 selects the default for a priority, and means
 /// unlimited for the count.
-fn job_limits(s: &Settings) -> Result<JobLimits, ConfigError> {
+fn job_limits(s: &Settings) -> Result<JobLimits> {
     let (priority, highest) = ("server.job_default_priority", "server.job_max_priority");
     let default = JobLimits::default();
     let number = |path| Ok(s.number(path)?.filter(|number| *number != 0));
     let limits = JobLimits {
         default_priority: number(priority)?.unwrap_or(default.default_priority),
         max_priority: number(highest)?.unwrap_or(default.max_priority),
-        max_count: s.number("server.job_max_count")?.unwrap_or(default.max_count),
+        max_count: s.number_or("server.job_max_count", default.max_count)?,
     };
     if !(100..=32_766).contains(&limits.max_priority) {
         return Err(s.invalid(highest, "expected a value from 100 to 32766"));
@@ -170,7 +169,7 @@ fn job_limits(s: &Settings) -> Result<JobLimits, ConfigError> {
 
 /// Resolves `default_scheduler_config`. As in Nomad, it applies only at bootstrap; later changes go
 /// through the API.
-fn scheduler(s: &Settings) -> Result<Option<SchedulerConfig>, ConfigError> {
+fn scheduler(s: &Settings) -> Result<Option<SchedulerConfig>> {
     const BLOCK: &str = "server.default_scheduler_config";
     if s.blocks(BLOCK).is_empty() {
         return Ok(None);

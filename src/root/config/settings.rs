@@ -2,12 +2,13 @@
 //! keeps its source location. Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use serde_json::{Map, Value};
 use stead_model::Nanos;
 use stead_sys::address;
 
-use super::error::ConfigError;
+use super::error::{ConfigError, Result};
 use super::lenient;
 use super::schema::{self, Kind, Support};
 use super::syntax::{Setting, SourceLocation};
@@ -30,7 +31,7 @@ const APPENDED: [&str; 2] = ["client.servers", "server.retry_join"];
 
 impl Settings {
     /// Merges the settings of one file. Fails on an unknown setting or a wrong type.
-    pub(super) fn merge(&mut self, settings: Vec<Setting>) -> Result<(), ConfigError> {
+    pub(super) fn merge(&mut self, settings: Vec<Setting>) -> Result<()> {
         for Setting { path, value, location } in settings {
             let name = path.join(".");
             let Some((kind, support)) = schema::find(&path) else {
@@ -147,7 +148,7 @@ impl Settings {
     }
 
     /// Returns the RPC addresses from the server lists at `paths`.
-    pub(super) fn servers(&self, paths: &[&str]) -> Result<Vec<String>, ConfigError> {
+    pub(super) fn servers(&self, paths: &[&str]) -> Result<Vec<String>> {
         let mut servers = Vec::new();
         for path in paths {
             for server in self.list(path) {
@@ -178,15 +179,25 @@ impl Settings {
     }
 
     /// Returns an integer, or an error if it does not fit in `T`.
-    pub(super) fn number<T: TryFrom<i64>>(&self, path: &str) -> Result<Option<T>, ConfigError> {
+    pub(super) fn number<T: TryFrom<i64>>(&self, path: &str) -> Result<Option<T>> {
         let Some(value) = self.get(path) else { return Ok(None) };
         let number = value.as_i64().or_else(|| value.as_str().and_then(|text| text.parse().ok()));
         let fits = number.and_then(|number| T::try_from(number).ok());
         fits.map(Some).ok_or_else(|| self.invalid(path, "the number is out of range"))
     }
 
+    pub(super) fn number_or<T: TryFrom<i64>>(&self, path: &str, or: T) -> Result<T> {
+        Ok(self.number(path)?.unwrap_or(or))
+    }
+
+    /// Returns the file at `path`, which the setting `switch` requires.
+    pub(super) fn file_for(&self, switch: &str, path: &str) -> Result<PathBuf> {
+        let missing = || self.invalid(switch, &format!("`{path}` is required"));
+        self.text(path).map(PathBuf::from).ok_or_else(missing)
+    }
+
     /// Returns a non-negative duration.
-    pub(super) fn duration(&self, path: &str) -> Result<Option<Nanos>, ConfigError> {
+    pub(super) fn duration(&self, path: &str) -> Result<Option<Nanos>> {
         let Some(value) = self.get(path) else { return Ok(None) };
         let read = lenient::duration(value).map(Some);
         read.ok_or_else(|| self.invalid(path, "expected a duration such as 30s, 5m or 1h30m"))
@@ -243,6 +254,11 @@ impl Settings {
             }
         }
         plugins
+    }
+
+    /// Fails with [`Self::invalid`] if `is_bad`.
+    pub(super) fn reject(&self, is_bad: bool, path: &str, reason: &str) -> Result<()> {
+        if is_bad { Err(self.invalid(path, reason)) } else { Ok(()) }
     }
 
     /// Builds an invalid-value error at the location of the setting.
@@ -305,12 +321,7 @@ fn normalize(kind: Kind, name: &str, value: Value) -> Option<Value> {
     Some(converted.unwrap_or(value))
 }
 
-fn check_kind(
-    kind: Kind,
-    value: &Value,
-    path: &str,
-    location: &SourceLocation,
-) -> Result<(), ConfigError> {
+fn check_kind(kind: Kind, value: &Value, path: &str, location: &SourceLocation) -> Result<()> {
     let is_bool_text = matches!(value.as_str(), Some("true" | "false" | "1" | "0"));
     let is_number_text = value.as_str().is_some_and(|text| text.parse::<i64>().is_ok());
     let (fits, wanted) = match kind {

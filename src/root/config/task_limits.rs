@@ -26,9 +26,7 @@ pub(super) fn resolve(client: &mut ClientRole, s: &mut Lenient<'_>) {
         }
     }
     let path = "plugin.exec.config.allow_caps";
-    let caps = s.read(path, "a list of capabilities", |value| {
-        value.as_array()?.iter().map(lenient::text).collect::<Option<Vec<_>>>()
-    });
+    let caps = s.read(path, "a list of capabilities", super::plugin_settings::strings);
     // The driver takes an empty list for the default capabilities.
     let caps = caps.map(|caps| if caps.is_empty() { vec![String::new()] } else { caps });
     drivers.exec_allow_caps = s.if_safe_defaults(path, caps);
@@ -61,14 +59,9 @@ fn ids(s: &mut Lenient<'_>, driver: &str, kind: &str) -> Vec<RangeInclusive<u32>
     let path = format!("plugin.{driver}.config.denied_host_{kind}");
     let text = s.read(&path, "IDs and ranges such as \"0,10-15\"", lenient::text);
     let text = s.if_safe_defaults(&path, text).unwrap_or_default();
-    let range = |part: &str| {
-        let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (first, last): (u32, u32) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
-        (first <= last).then_some(first..=last)
-    };
     let mut ranges = Vec::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-        match range(part) {
+        match lenient::range(part) {
             Some(range) => ranges.push(range),
             None => s.warn(&path, &format!("ignoring `{part}`: expected an ID or a range of IDs")),
         }

@@ -8,6 +8,8 @@ use jsonwebtoken::{DecodingKey, Header};
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::documents::{self, Jwk, Text};
+
 /// Maximum number of keys in a set. Bounds the work that one JWT can cause.
 pub(crate) const MAX_KEYS: usize = 100;
 
@@ -68,22 +70,23 @@ impl KeySet {
 }
 
 fn from_jwk(jwk: &Value) -> Option<Key> {
-    if jwk["use"].as_str().is_some_and(|purpose| purpose != "sig") {
+    let jwk: Jwk = documents::read(jwk);
+    if jwk.purpose.0.is_some_and(|purpose| purpose != "sig") {
         return None;
     }
     // Some providers pad the base64, or start an integer with a zero byte.
-    let text = |name: &str| Some(jwk[name].as_str()?.trim_end_matches('='));
-    let integer = |name: &str| {
-        let bytes = URL_SAFE_NO_PAD.decode(text(name)?).ok()?;
+    let text = |field: Text| Some(field.0?.trim_end_matches('=').to_owned());
+    let integer = |field: Text| {
+        let bytes = URL_SAFE_NO_PAD.decode(text(field)?).ok()?;
         Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>())
     };
-    let public = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
-        ("RSA", _) => DecodingKey::from_rsa_raw_components(&integer("n")?, &integer("e")?),
+    let public = match (jwk.kty.0.as_deref()?, jwk.crv.0.as_deref()) {
+        ("RSA", _) => DecodingKey::from_rsa_raw_components(&integer(jwk.n)?, &integer(jwk.e)?),
         ("EC", Some("P-256" | "P-384")) => {
-            DecodingKey::from_ec_components(text("x")?, text("y")?).ok()?
+            DecodingKey::from_ec_components(&text(jwk.x)?, &text(jwk.y)?).ok()?
         }
-        ("OKP", Some("Ed25519")) => DecodingKey::from_ed_components(text("x")?).ok()?,
+        ("OKP", Some("Ed25519")) => DecodingKey::from_ed_components(&text(jwk.x)?).ok()?,
         _ => return None,
     };
-    Some(Key { id: jwk["kid"].as_str().map(str::to_owned), public })
+    Some(Key { id: jwk.kid.0, public })
 }

@@ -2,9 +2,10 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use serde_json::Value;
 use stead_sys::text::excerpt;
 use url::Url;
+
+use crate::documents::{self, Discovery, Text};
 
 /// Path of the document below the issuer's URL.
 pub(crate) const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
@@ -25,9 +26,9 @@ pub(crate) struct Metadata {
 impl Metadata {
     /// Parses the document of `issuer`, which has no trailing slash.
     pub(crate) fn parse(json: &[u8], issuer: &str) -> Result<Self, String> {
-        let document: Value =
-            serde_json::from_slice(json).map_err(|_| "the response is not valid JSON")?;
-        let found = document["issuer"].as_str().unwrap_or_default();
+        let json = serde_json::from_slice(json).map_err(|_| "the response is not valid JSON")?;
+        let it: Discovery = documents::read(&json);
+        let found = it.issuer.0.as_deref().unwrap_or_default();
         if found.trim_end_matches('/') != issuer {
             return Err(format!(
                 "its issuer \"{}\" differs from OIDCDiscoveryURL; hint: use the issuer's URL",
@@ -37,7 +38,7 @@ impl Metadata {
         let allows_http = issuer.starts_with("http:");
         let is_allowed =
             |url: &Url| url.scheme() == "https" || (allows_http && url.scheme() == "http");
-        let endpoint = |name: &str| match document[name].as_str() {
+        let endpoint = |name: &str, field: Text| match field.0.as_deref() {
             None | Some("") => Ok(None),
             Some(text) => {
                 let url = Url::parse(text).ok().filter(is_allowed);
@@ -46,11 +47,11 @@ impl Metadata {
         };
         Ok(Self {
             issuer: found.to_owned(),
-            jwks_uri: endpoint("jwks_uri")?.ok_or("missing jwks_uri")?,
-            authorization_endpoint: endpoint("authorization_endpoint")?,
-            token_endpoint: endpoint("token_endpoint")?,
-            userinfo_endpoint: endpoint("userinfo_endpoint")?,
-            sends_issuer: document["authorization_response_iss_parameter_supported"] == true,
+            jwks_uri: endpoint("jwks_uri", it.jwks_uri)?.ok_or("missing jwks_uri")?,
+            authorization_endpoint: endpoint("authorization_endpoint", it.authorization_endpoint)?,
+            token_endpoint: endpoint("token_endpoint", it.token_endpoint)?,
+            userinfo_endpoint: endpoint("userinfo_endpoint", it.userinfo_endpoint)?,
+            sends_issuer: it.authorization_response_iss_parameter_supported == true,
         })
     }
 }

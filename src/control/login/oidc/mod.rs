@@ -15,6 +15,7 @@ use stead_sys::text::{escape_controls, excerpt};
 use stead_sys::{clock, ids};
 use url::Url;
 
+use crate::documents::{self, Tokens};
 use crate::fetch::{REQUEST_TIMEOUT, Response};
 use crate::jwt::claims;
 use crate::provider::Documents;
@@ -73,7 +74,7 @@ impl Provider {
         }
         let tokens = self.exchange(metadata, request, &attempt).await?;
         let no_token = || LoginError::Provider(format!("{EXCHANGE_ERROR}: missing id_token"));
-        let id_token = tokens["id_token"].as_str().ok_or_else(no_token)?;
+        let id_token = tokens.id_token.0.as_deref().ok_or_else(no_token)?;
         let check = |claims: Claims| {
             check_id_token(&claims, &self.config, &metadata.issuer, &attempt.nonce).map(|()| claims)
         };
@@ -82,7 +83,7 @@ impl Provider {
             claims.map_err(|error| LoginError::Rejected(format!("invalid ID token: {error}")))?;
         match &metadata.userinfo_endpoint {
             Some(url) if !self.config.oidc_disable_user_info => {
-                let access_token = tokens["access_token"].as_str();
+                let access_token = tokens.access_token.0.as_deref();
                 self.add_user_info(claims, url, access_token).await.map_err(|error| {
                     LoginError::Provider(format!(
                         "failed to retrieve the user info claims: {error}; hint: set \
@@ -113,7 +114,7 @@ impl Provider {
         metadata: &Metadata,
         request: &OidcRequest,
         attempt: &Attempt,
-    ) -> Result<Value, LoginError> {
+    ) -> Result<Tokens, LoginError> {
         let url = metadata.token_endpoint.as_ref().ok_or_else(|| missing("token_endpoint"))?;
         let failed = |error: String| LoginError::Provider(format!("{EXCHANGE_ERROR}: {error}"));
         let permit = tokio::time::timeout(REQUEST_TIMEOUT, self.exchanges.acquire()).await;
@@ -128,8 +129,8 @@ impl Provider {
         }
         let response = self.post_as_client(url, form).await.map_err(failed)?;
         let json = parse_json(&response);
-        if let Some(code) = json["error"].as_str() {
-            let description = json["error_description"].as_str().unwrap_or("no description");
+        if let Some(code) = json.error.0.as_deref() {
+            let description = json.error_description.0.as_deref().unwrap_or("no description");
             let mut text = format!("{code}: {description}");
             if !self.client_secret.reveal().is_empty() {
                 text = text.replace(self.client_secret.reveal(), "[secret]");
@@ -151,7 +152,7 @@ impl Provider {
         if !secret.is_empty() {
             let response = fetcher.post(url, &form, Some([id, secret])).await?;
             let is_client_rejected = matches!(
-                parse_json(&response)["error"].as_str(),
+                parse_json(&response).error.0.as_deref(),
                 Some("invalid_client" | "unauthorized_client" | "invalid_request")
             );
             if !is_client_rejected {
@@ -175,8 +176,8 @@ impl Provider {
     }
 }
 
-fn parse_json(response: &Response) -> Value {
-    serde_json::from_slice(&response.body).unwrap_or_default()
+fn parse_json(response: &Response) -> Tokens {
+    documents::read(&serde_json::from_slice(&response.body).unwrap_or_default())
 }
 
 fn metadata(documents: &Documents) -> Result<&Metadata, LoginError> {

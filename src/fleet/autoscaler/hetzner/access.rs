@@ -6,10 +6,9 @@ use std::fmt;
 
 use stead_sys::text::excerpt;
 
+use super::DEFAULT_ENDPOINT;
 use super::labels::{CLUSTER_LABEL, NAME_LABEL, is_label_key};
 
-/// URL of the Hetzner Cloud API.
-pub const DEFAULT_ENDPOINT: &str = "https://api.hetzner.cloud/v1";
 const DEFAULT_GROUP_LABEL: &str = "group-id";
 
 /// The access to one project.

@@ -4,22 +4,19 @@
 //! creation and deletion of servers, and the agent executes the plan.
 
 mod access;
-mod actions;
-mod api;
-mod floating;
-mod labels;
-mod pace;
 mod target;
 #[cfg(test)]
 mod tests;
 mod user_data;
 
-pub use self::access::{Access, DEFAULT_ENDPOINT, Token};
-pub(crate) use self::actions::Progress;
-pub use self::api::{Api, ApiError, Protection, Server};
-pub use self::floating::FloatingIp;
-pub use self::labels::Group;
-pub use self::target::{Agent, Binary, Target, Template};
+pub(crate) use stead_hetzner::Progress;
+use stead_hetzner::labels;
+pub use stead_hetzner::{
+    Agent, Api, ApiError, Binary, DEFAULT_ENDPOINT, FloatingIp, Group, Protection, Server, Template,
+};
+
+pub use self::access::{Access, Token};
+pub use self::target::Target;
 pub use self::user_data::{Join, user_data};
 
 /// Parses `text` as each value of a target, and builds the user data. It must not panic.

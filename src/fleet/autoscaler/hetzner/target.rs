@@ -1,17 +1,16 @@
 //! Parses the block `target "hcloud-server"` of a policy. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde::{Deserialize, Serialize};
 use stead_model::{Nanos, duration};
 use stead_sys::text::excerpt;
 
 use super::labels::{CLUSTER_LABEL, NAME_LABEL, is_label_key, is_label_value};
 use super::user_data::MAX_USER_DATA_BYTES;
+use super::{Agent, Binary, Template};
 use crate::nodes::{Removal, Selector};
 use crate::target::Pool;
 
@@ -68,56 +67,6 @@ pub struct Target {
     pub removal: Removal,
     /// Keys without a meaning.
     pub ignored: Vec<String>,
-}
-
-/// The description of a new server.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Template {
-    pub server_type: String,
-    pub image: String,
-    pub location: Option<String>,
-    /// Names or IDs, like the next three.
-    pub ssh_keys: Vec<String>,
-    pub networks: Vec<String>,
-    pub firewalls: Vec<String>,
-    pub placement_group: Option<String>,
-    pub labels: BTreeMap<String, String>,
-    pub has_ipv4: bool,
-    pub has_ipv6: bool,
-    /// The operator's user data, which may hold secrets.
-    pub user_data: String,
-    /// Settings of the node, or `None` if the operator's user data joins the cluster.
-    pub agent: Option<Agent>,
-    /// Time for the node to become ready, and lifetime of its join token.
-    pub join_timeout: Nanos,
-}
-
-impl fmt::Debug for Template {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Template").field("server_type", &self.server_type).finish_non_exhaustive()
-    }
-}
-
-/// The installation of the agent on a new server.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Agent {
-    pub datacenter: Option<String>,
-    pub node_class: Option<String>,
-    pub node_pool: Option<String>,
-    /// Replaces the leader's advertised address.
-    pub join_address: Option<String>,
-    /// `None` if the image or the operator's user data provides the binary.
-    pub binary: Option<Binary>,
-}
-
-/// The download of the binary.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Binary {
-    pub url: String,
-    /// In lowercase hexadecimal.
-    pub sha256: String,
 }
 
 impl Target {

@@ -2,11 +2,9 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use reqwest::StatusCode;
 use serde_json::json;
 use stead_model::Nanos;
 
-use super::api::failure;
 use super::*;
 use crate::nodes::Selector;
 
@@ -118,27 +116,6 @@ fn values_stay_data_in_the_join_script() {
 }
 
 #[test]
-fn only_definite_errors_end_an_operation() {
-    for (status, code, is_rejected) in [
-        (401, "unauthorized", true),
-        (403, "resource_limit_exceeded", true),
-        (412, "resource_unavailable", true),
-        (422, "invalid_input", true),
-        (403, "maintenance", false),
-        (409, "uniqueness_error", false),
-        (423, "locked", false),
-        (429, "rate_limit_exceeded", false),
-        (302, "", false),
-        (504, "timeout", false),
-    ] {
-        let body = json!({"error": {"code": code, "message": "bad SECRET\u{1b}[2J"}});
-        let error = failure("act", StatusCode::from_u16(status).unwrap(), &body, "SECRET");
-        assert_eq!(matches!(error, ApiError::Rejected(_)), is_rejected, "{code}");
-        assert!(error.to_string().contains("bad <redacted>\\u001b"), "{error}");
-    }
-}
-
-#[test]
 fn a_file_of_user_data_is_decoded_only_on_request() {
     let (encoded, plain) = ("I2Nsb3Vk\nLWNvbmZpZwo=\n", "#cloud-config\n");
     let config = map(&[("hcloud_b64_user_data_encoded", "true")]);
@@ -152,21 +129,6 @@ fn dead_servers_are_replaced_only_on_request() {
     assert!(Target::replace_after(&map(&[])).unwrap().is_zero());
     let config = map(&[("stead_replace_after", "5m")]);
     assert_eq!(Target::replace_after(&config).unwrap().as_secs(), 300);
-}
-
-#[test]
-fn requests_slow_down_near_the_rate_limit() {
-    for (status, limit, remaining, seconds) in [
-        (StatusCode::OK, "3600", "100", None),
-        (StatusCode::OK, "3600", "99", Some(2)),
-        (StatusCode::OK, "0", "0", Some(30)),
-        (StatusCode::TOO_MANY_REQUESTS, "x", "x", Some(2)),
-    ] {
-        let mut headers = reqwest::header::HeaderMap::new();
-        headers.insert("ratelimit-limit", limit.parse().unwrap());
-        headers.insert("ratelimit-remaining", remaining.parse().unwrap());
-        assert_eq!(pace::interval(status, &headers).map(|it| it.as_secs()), seconds);
-    }
 }
 
 proptest! {

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use stead_sys::escape::ShellQuoted;
 
-use super::target::{Agent, Binary, Template};
+use super::{Agent, Binary, Template};
 
 /// The API's limit.
 pub(super) const MAX_USER_DATA_BYTES: usize = 32 << 10;

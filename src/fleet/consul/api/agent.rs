@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use serde_json::{Value, json};
-use stead_model::consul::{CatalogNode, HealthCheck, HealthStatus, NodeServices, Query, Response};
+use stead_model::consul::{CatalogNode, HealthStatus, NodeServices, Query};
 
 use super::call::Call;
 use super::catalog::filter_services;
@@ -20,20 +20,11 @@ const FAILED: u8 = 4;
 /// Returns the agent's node. A node that has not registered yet has only a name.
 pub(super) async fn own_node(call: &Call<'_>) -> Result<NodeServices, Failure> {
     let agent = &call.api.agent;
-    let (_, Response::Node(found)) = call.read(Query::Node(agent.name.clone()), 0).await? else {
-        return Err(Failure::mismatch());
-    };
+    let (_, found) = result_of!(Node, call.read(Query::Node(agent.name.clone()), 0));
     let mut own = found.map(|found| *found).unwrap_or_default();
     own.node.node.clone_from(&agent.name);
     own.node.datacenter.clone_from(&agent.datacenter);
     Ok(own)
-}
-
-async fn all_checks(call: &Call<'_>) -> Result<Vec<HealthCheck>, Failure> {
-    let (_, Response::Checks(checks)) = call.read(Query::Checks, 0).await? else {
-        return Err(Failure::mismatch());
-    };
-    Ok(checks)
 }
 
 pub(super) async fn describe(call: &Call<'_>) -> Reply {
@@ -58,10 +49,8 @@ pub(super) async fn describe(call: &Call<'_>) -> Reply {
 
 /// Lists the nodes that run an agent.
 pub(super) async fn members(call: &Call<'_>) -> Reply {
-    let (_, Response::Nodes(nodes)) = call.read(Query::Nodes, 0).await? else {
-        return Err(Failure::mismatch());
-    };
-    let checks = all_checks(call).await?;
+    let (_, nodes) = result_of!(Nodes, call.read(Query::Nodes, 0));
+    let (_, checks) = result_of!(Checks, call.read(Query::Checks, 0));
     let describe = |node: &CatalogNode| {
         let own = || checks.iter().filter(|check| check.node == node.node);
         let is_alive =
@@ -102,7 +91,7 @@ pub(super) async fn service(call: &Call<'_>, id: &str) -> Reply {
 }
 
 pub(super) async fn checks(call: &Call<'_>) -> Reply {
-    let mut checks = all_checks(call).await?;
+    let (_, mut checks) = result_of!(Checks, call.read(Query::Checks, 0));
     checks.retain(|check| check.node == call.api.agent.name && check.check_id != "serfHealth");
     let checks = call.filter(checks, |check| json!(check))?;
     call.json(&checks.iter().map(|check| (&check.check_id, check)).collect::<BTreeMap<_, _>>())

@@ -17,16 +17,12 @@ use super::reply::{Failure, Reply};
 const CONCURRENT_READS: usize = 4;
 
 pub(super) async fn datacenters(call: &Call<'_>) -> Reply {
-    let (_, Response::Datacenters(names)) = call.read(Query::Datacenters, 0).await? else {
-        return Err(Failure::mismatch());
-    };
+    let (_, names) = result_of!(Datacenters, call.read(Query::Datacenters, 0));
     call.json(&names)
 }
 
 pub(super) async fn nodes(call: &Call<'_>) -> Reply {
-    let (index, Response::Nodes(mut nodes)) = call.watch(Query::Nodes).await? else {
-        return Err(Failure::mismatch());
-    };
+    let (index, mut nodes) = result_of!(Nodes, call.watch(Query::Nodes));
     nodes.retain(|node| has_node_meta(call, node));
     call.indexed(index, &call.filter(nodes, |node| json!(node))?)
 }
@@ -43,9 +39,7 @@ pub(super) async fn node_services(call: &Call<'_>, name: &str) -> Reply {
 }
 
 async fn watch_node(call: &Call<'_>, name: &str) -> Result<(Index, Option<NodeServices>), Failure> {
-    let (index, Response::Node(found)) = call.watch(Query::Node(name.to_owned())).await? else {
-        return Err(Failure::mismatch());
-    };
+    let (index, found) = result_of!(Node, call.watch(Query::Node(name.to_owned())));
     let Some(NodeServices { node, services }) = found.map(|found| *found) else {
         return Ok((index, None));
     };
@@ -64,17 +58,13 @@ pub(super) async fn services(call: &Call<'_>) -> Reply {
     if call.has("node-meta") || call.text("filter").is_some() {
         return filtered_services(call).await;
     }
-    let (index, Response::Services(names)) = call.watch(Query::Services).await? else {
-        return Err(Failure::mismatch());
-    };
+    let (index, names) = result_of!(Services, call.watch(Query::Services));
     call.indexed(index, &names)
 }
 
 /// Lists the services that have a matching instance. The checks change with every instance.
 async fn filtered_services(call: &Call<'_>) -> Reply {
-    let (index, Response::Checks(checks)) = call.watch(Query::Checks).await? else {
-        return Err(Failure::mismatch());
-    };
+    let (index, checks) = result_of!(Checks, call.watch(Query::Checks));
     let mut names: BTreeSet<_> = checks.into_iter().map(|check| check.service_name).collect();
     names.remove("");
     let reads: Vec<_> = names.into_iter().map(|name| call.read(Query::Service(name), 0)).collect();
@@ -114,14 +104,10 @@ pub(super) async fn checks(
     call: &Call<'_>,
     is_selected: &(dyn Fn(&HealthCheck) -> bool + Sync),
 ) -> Reply {
-    let (index, Response::Checks(mut checks)) = call.watch(Query::Checks).await? else {
-        return Err(Failure::mismatch());
-    };
+    let (index, mut checks) = result_of!(Checks, call.watch(Query::Checks));
     checks.retain(is_selected);
     if call.has("node-meta") {
-        let (_, Response::Nodes(mut nodes)) = call.read(Query::Nodes, 0).await? else {
-            return Err(Failure::mismatch());
-        };
+        let (_, mut nodes) = result_of!(Nodes, call.read(Query::Nodes, 0));
         nodes.retain(|node| has_node_meta(call, node));
         checks.retain(|check| nodes.iter().any(|node| node.node == check.node));
     }
@@ -133,11 +119,7 @@ pub(super) async fn watch_service(
     call: &Call<'_>,
     name: &str,
 ) -> Result<(Index, Vec<ServiceEntry>), Failure> {
-    let (index, Response::Service(mut entries)) =
-        call.watch(Query::Service(name.to_owned())).await?
-    else {
-        return Err(Failure::mismatch());
-    };
+    let (index, mut entries) = result_of!(Service, call.watch(Query::Service(name.to_owned())));
     entries.retain(|ServiceEntry { node, service, .. }| {
         let has_tag = |tag: &str| service.tags.iter().any(|own| own.eq_ignore_ascii_case(tag));
         call.all("tag").all(has_tag) && has_node_meta(call, node)

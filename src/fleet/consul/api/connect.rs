@@ -8,7 +8,6 @@ use axum::body::Body;
 use axum::http::Method;
 use futures::TryFutureExt as _;
 use futures::future::BoxFuture;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_model::consul::{HealthStatus, ServiceEntry};
 use stead_model::{AllocId, Index};
@@ -64,13 +63,8 @@ pub struct Endpoint {
     pub datacenter: String,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct AuthorizeBody {
-    #[serde(rename = "Target")]
-    target: String,
-    #[serde(rename = "ClientCertURI")]
-    uri: String,
+stead_api_client::views! { "PascalCase"
+    struct AuthorizeBody { target: String, uri as "ClientCertURI": String }
 }
 
 #[derive(Clone, Copy)]
@@ -148,30 +142,16 @@ impl<'a> Route<'a> {
 
 /// `GET /v1/health/connect/<name>`.
 pub(super) async fn health(call: &Call<'_>, name: &str) -> Reply {
-    let render = |entry: &ServiceEntry, fields: Fields| {
-        let mut row = json!(entry);
-        for (key, value) in fields {
-            row["Service"][key] = value;
-        }
-        row
-    };
-    instances(call, name, render).await
+    instances(call, name, |entry| json!(entry), |row, key| &mut row["Service"][key]).await
 }
 
 /// `GET /v1/catalog/connect/<name>`.
 pub(super) async fn catalog(call: &Call<'_>, name: &str) -> Reply {
-    let render = |entry: &ServiceEntry, fields: Fields| {
-        let mut row = flat(entry);
-        for (key, value) in fields {
-            row[format!("Service{key}")] = value;
-        }
-        row
-    };
-    instances(call, name, render).await
+    instances(call, name, flat, |row, key| &mut row[format!("Service{key}")]).await
 }
 
-/// The fields that only a service in the mesh has.
-type Fields = [(&'static str, Value); 3];
+/// Locates one of the fields that only a service in the mesh has.
+type Field = for<'a> fn(&'a mut Value, &str) -> &'a mut Value;
 
 /// Returns the allocation in the ID of a task's service.
 fn alloc_of(entry: &ServiceEntry) -> Option<&str> {
@@ -183,7 +163,8 @@ fn alloc_of(entry: &ServiceEntry) -> Option<&str> {
 async fn instances(
     call: &Call<'_>,
     name: &str,
-    render: fn(&ServiceEntry, Fields) -> Value,
+    render: fn(&ServiceEntry) -> Value,
+    field: Field,
 ) -> Reply {
     let Ok(session) = session(call) else { return mesh_instances(call).await };
     let (index, mut entries) = watch_service(call, name).await?;
@@ -205,7 +186,11 @@ async fn instances(
             service.tagged_addresses.clear();
         }
         let connect = json!({ "Native": endpoint.is_native });
-        Some(render(&entry, [("Kind", json!(kind)), ("Proxy", proxy), ("Connect", connect)]))
+        let mut row = render(&entry);
+        for (key, value) in [("Kind", json!(kind)), ("Proxy", proxy), ("Connect", connect)] {
+            *field(&mut row, key) = value;
+        }
+        Some(row)
     };
     call.indexed(index, &call.filter(entries.into_iter().filter_map(row).collect(), Value::clone)?)
 }

@@ -12,9 +12,7 @@ use super::reply::{Failure, Reply};
 pub(super) async fn read(call: &Call<'_>, key: &str) -> Reply {
     let not_found = |index| Ok(with_index(StatusCode::NOT_FOUND.into_response(), index));
     if call.has("keys") || call.has("recurse") {
-        let (index, Response::Tree(pairs)) = call.watch(Query::Tree(key.to_owned())).await? else {
-            return Err(Failure::mismatch());
-        };
+        let (index, pairs) = result_of!(Tree, call.watch(Query::Tree(key.to_owned())));
         // Consul has always accepted the misspelled parameter too.
         let separator = call.text("separator").or_else(|| call.text("seperator"));
         return match (call.has("keys"), pairs.is_empty()) {
@@ -25,9 +23,7 @@ pub(super) async fn read(call: &Call<'_>, key: &str) -> Reply {
         };
     }
     check_present(key)?;
-    let (index, Response::Key(pair)) = call.watch(Query::Key(key.to_owned())).await? else {
-        return Err(Failure::mismatch());
-    };
+    let (index, pair) = result_of!(Key, call.watch(Query::Key(key.to_owned())));
     match pair {
         None => not_found(index),
         Some(pair) if call.has("raw") => {

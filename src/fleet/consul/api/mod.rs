@@ -9,6 +9,16 @@
 //! Reads need no token, so the agent must admit only private peers. Writes are translated to the
 //! routes below `/v1/consul/`, which authorize them.
 
+/// Awaits a query, and returns its index and its result, which must be of the given kind.
+macro_rules! result_of {
+    ($kind:ident, $query:expr) => {
+        match $query.await? {
+            (index, stead_model::consul::Response::$kind(result)) => (index, result),
+            _ => return Err(Failure::mismatch()),
+        }
+    };
+}
+
 mod agent;
 mod call;
 mod catalog;

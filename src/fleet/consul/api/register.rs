@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use axum::body::Body;
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse as _;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
+use stead_api_client::{Ignored, v1, views};
 use stead_model::consul::{
     AgentService, CatalogNode, CheckUpdate, ExternalCheck, ExternalDeregistration,
     ExternalRegistration, HealthCheck, HealthStatus, ServiceAddress,
@@ -22,60 +22,28 @@ use super::reply::{Failure, Reply};
 
 const NOT_RUN: &str = "stead does not run this check; it keeps the status that was reported";
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct CatalogBody {
-    #[serde(rename = "ID")]
-    id: String,
-    node: String,
-    address: String,
-    tagged_addresses: BTreeMap<String, String>,
-    node_meta: BTreeMap<String, String>,
-    skip_node_update: bool,
-    service: Option<ServiceBody>,
-    check: Option<CheckBody>,
-    checks: Vec<CheckBody>,
-}
-
-/// A service. The agent's routes call its name `Name`, and the catalog's `Service`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct ServiceBody {
-    #[serde(rename = "ID")]
-    id: String,
-    name: String,
-    service: String,
-    kind: String,
-    tags: Vec<String>,
-    address: String,
-    port: u16,
-    tagged_addresses: BTreeMap<String, ServiceAddress>,
-    meta: BTreeMap<String, String>,
-    weights: Weights,
-    enable_tag_override: bool,
-    connect: Value,
-    check: Option<CheckBody>,
-    checks: Vec<CheckBody>,
-}
-
-#[derive(Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct CheckBody {
-    #[serde(rename = "ID")]
-    id: String,
-    #[serde(rename = "CheckID")]
-    check_id: String,
-    name: String,
-    #[serde(rename = "ServiceID")]
-    service_id: String,
-    status: String,
-    notes: String,
-    output: String,
-    /// Only whether it is set matters: it marks a check that Consul would run.
-    interval: Value,
-    #[serde(rename = "TTL")]
-    ttl: Value,
-    deregister_critical_service_after: Value,
+views! { "PascalCase"
+    struct CatalogBody {
+        id as "ID": String, node: String, address: String,
+        tagged_addresses: BTreeMap<String, String>, node_meta: BTreeMap<String, String>,
+        skip_node_update: bool, service: Option<ServiceBody>, check: Option<CheckBody>,
+        checks: Vec<CheckBody>,
+    }
+    /// A service. The agent's routes call its name `Name`, and the catalog's `Service`.
+    struct ServiceBody {
+        id as "ID": String, name: String, service: String, kind: String, tags: Vec<String>,
+        address: String, port: u16, tagged_addresses: BTreeMap<String, ServiceAddress>,
+        meta: BTreeMap<String, String>, weights: Weights, enable_tag_override: bool,
+        connect: Value, check: Option<CheckBody>, checks: Vec<CheckBody>,
+    }
+    #[derive(PartialEq)]
+    struct CheckBody {
+        id as "ID": String, check_id as "CheckID": String, name: String,
+        service_id as "ServiceID": String, status: String, notes: String, output: String,
+        /// Only whether it is set matters: it marks a check that Consul would run.
+        interval: Value,
+        ttl as "TTL": Value, deregister_critical_service_after: Value,
+    }
 }
 
 impl ServiceBody {
@@ -157,9 +125,8 @@ pub(super) async fn decode<T: DeserializeOwned>(call: &Call<'_>, body: Body) -> 
         .map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))
 }
 
-async fn submit(call: &Call<'_>, action: &str, change: Value) -> Reply {
-    let uri = format!("/v1/consul/external/{action}");
-    call.send(Method::PUT, &uri, change.to_string().into()).await?;
+async fn submit(call: &Call<'_>, change: stead_api_client::Call<Ignored>) -> Reply {
+    call.send(Method::PUT, &change.path, change.payload().into()).await?;
     Ok(StatusCode::OK.into_response())
 }
 
@@ -181,7 +148,7 @@ pub(super) async fn in_catalog(call: &Call<'_>, body: Body) -> Reply {
         checks: checks.map(CheckBody::convert).collect::<Result<_, _>>()?,
         replace_checks: false,
     };
-    submit(call, "register", json!(registration)).await?;
+    submit(call, v1::register_external().body(&registration)).await?;
     call.json(&true)
 }
 
@@ -224,7 +191,7 @@ async fn with_agent(
     let node = CatalogNode { node, address, ..CatalogNode::default() };
     let registration =
         ExternalRegistration { node, skip_node_update: false, service, checks, replace_checks };
-    submit(call, "register", json!(registration)).await
+    submit(call, v1::register_external().body(&registration)).await
 }
 
 /// `PUT /v1/agent/{service,check}/deregister/<id>`. One of the IDs is empty.
@@ -247,7 +214,7 @@ async fn deregister(call: &Call<'_>, target: ExternalDeregistration) -> Reply {
             "this service belongs to a task; hint: use `stead service delete`",
         ));
     }
-    match submit(call, "deregister", json!(target)).await {
+    match submit(call, v1::deregister_external().body(&target)).await {
         Err(failure) if failure.status == StatusCode::NOT_FOUND && !failure.text.is_empty() => {
             Ok(StatusCode::OK.into_response())
         }
@@ -273,6 +240,6 @@ pub(super) async fn mark_check(call: &Call<'_>, id: &str, verb: &str) -> Reply {
 
 async fn report(call: &Call<'_>, id: &str, status: HealthStatus, output: String) -> Reply {
     let node = call.api.agent.name.clone();
-    submit(call, "check", json!(CheckUpdate { node, check_id: id.to_owned(), status, output }))
-        .await
+    let update = CheckUpdate { node, check_id: id.to_owned(), status, output };
+    submit(call, v1::update_external_check().body(&update)).await
 }

@@ -1,8 +1,8 @@
 //! The mesh as a feature of the agent: the control plane of the WireGuard network between nodes.
 //!
 //! ```text
-//! `node` ──announcement──▶ `leader` ──catalog──▶ `node` ──▶ tunnel
-//!   └── `state`: the keys and the last catalog, on disk
+//! `node` ──announcement──▶ `leader` ──feed──▶ `node` ──▶ tunnel
+//!   └── `state`: the keys and the last feed, on disk
 //! ```
 //!
 //! [`plan`](crate::plan) decides, and [`Tunnel`] changes the host. Until a second node exists, the

@@ -11,5 +11,5 @@ pub(super) const ALL: &[Route<Mesh>] = routes! { |mesh: Mesh, r|
     Put "mesh/rotate", Operator(Write), Leader => leader::rotate(mesh).await;
     Get "client/mesh", Management, Node => respond(&mesh.report().await?);
     Put "node-call/mesh/announce", Management, Leader => leader::announce(mesh, r).await;
-    Put "node-call/mesh/catalog", Management, Leader => leader::catalog(mesh, r).await;
+    Put "node-call/mesh/catalog", Management, Leader => leader::feed(mesh, r).await;
 };

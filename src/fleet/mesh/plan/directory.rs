@@ -139,7 +139,7 @@ impl Directory {
         })
     }
 
-    /// Returns the catalog of the node `id`.
+    /// Returns the feed of the node `id`.
     pub fn catalog(&self, id: &NodeId) -> Catalog {
         let enabled = self.is_enabled();
         let Some(node) = self.node(id).filter(|_| self.nodes.len() > 1 && enabled != Some(false))

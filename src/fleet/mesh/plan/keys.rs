@@ -47,9 +47,9 @@ impl Keys {
         self.next = Some(key);
     }
 
-    /// Completes the rotation if `catalog` has the next key. Returns whether it did.
-    pub fn confirm(&mut self, catalog: &Catalog) -> bool {
-        let recorded = catalog.recorded.as_ref().and_then(|it| it.offer.as_ref().ok());
+    /// Completes the rotation if `feed` has the next key. Returns whether it did.
+    pub fn confirm(&mut self, feed: &Catalog) -> bool {
+        let recorded = feed.recorded.as_ref().and_then(|it| it.offer.as_ref().ok());
         let is_recorded =
             |key: &mut Key| recorded.is_some_and(|it| it.public_key == key.secret.public_key());
         let Some(next) = self.next.take_if(is_recorded) else { return false };
@@ -59,11 +59,11 @@ impl Keys {
 
     /// Returns whether a rotation must begin. A scheduled one waits while a member is down, because
     /// its tasks may still run, and its tunnel would not receive the key.
-    pub fn is_due(&self, catalog: &Catalog, max_age_secs: i64, now: i64) -> bool {
+    pub fn is_due(&self, feed: &Catalog, max_age_secs: i64, now: i64) -> bool {
         let Some(current) = &self.current else { return self.next.is_none() };
         // A key from the future was created while the clock was wrong.
         let is_old = now.saturating_sub(current.created_at).saturating_abs() >= max_age_secs;
-        let are_all_up = catalog.members.iter().all(|member| !member.is_down);
-        self.next.is_none() && (current.generation != catalog.generation || (is_old && are_all_up))
+        let are_all_up = feed.members.iter().all(|member| !member.is_down);
+        self.next.is_none() && (current.generation != feed.generation || (is_old && are_all_up))
     }
 }

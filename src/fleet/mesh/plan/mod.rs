@@ -6,7 +6,7 @@
 //!
 //! - `offer` selects the addresses that a node announces.
 //! - `directory` decides whether the mesh is on, and which node owns an address or a subnet.
-//! - `keys` rotates a node's key, and `peers` turns the catalog into the state of its tunnel.
+//! - `keys` rotates a node's key, and `peers` turns the feed into the state of its tunnel.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -21,46 +21,14 @@ use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+pub use stead_config::mesh::MeshConfig as Settings;
 use stead_model::NodeId;
 
 pub use self::directory::{ClusterSettings, Directory, Entry, MAX_MEMBERS, Record, Roster};
 pub use self::keys::{Key, Keys};
 pub use self::offer::{Announcement, Offer, endpoints, host_addresses, is_on_tailscale};
 pub use self::peers::{Host, tunnel_config};
-use crate::{Backend, DEFAULT_PORT, PublicKey};
-
-/// The `mesh` block of an agent's configuration.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Settings {
-    /// Whether this node takes part while the cluster's mesh is on.
-    pub enabled: bool,
-    /// UDP port.
-    pub port: u16,
-    /// The endpoint that other nodes dial, instead of the node's addresses.
-    pub advertise: Option<SocketAddr>,
-    /// TCP ports that stay outside the mesh, besides those of the servers. The leader's list applies.
-    pub bypass_ports: Vec<u16>,
-    /// Age at which the node's key is replaced, in seconds.
-    pub key_rotation_secs: i64,
-    /// `None` derives the MTU from the paths.
-    pub mtu: Option<u32>,
-    /// `None` prefers the kernel.
-    pub backend: Option<Backend>,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            enabled: true,
-            port: DEFAULT_PORT,
-            advertise: None,
-            bypass_ports: vec![22],
-            key_rotation_secs: 30 * 24 * 60 * 60,
-            mtu: None,
-            backend: None,
-        }
-    }
-}
+use crate::PublicKey;
 
 /// A fault and its fix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! Turns the catalog into the desired state of one node's tunnel.
+//! Turns the feed into the desired state of one node's tunnel.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -33,8 +33,8 @@ pub struct Host<'a> {
 }
 
 /// Returns the state of the tunnel, or `None` if the node needs none.
-pub fn tunnel_config(host: Host<'_>, key: &PrivateKey, catalog: &Catalog) -> Option<TunnelConfig> {
-    let own = catalog.member(host.id).filter(|_| host.settings.enabled)?;
+pub fn tunnel_config(host: Host<'_>, key: &PrivateKey, feed: &Catalog) -> Option<TunnelConfig> {
+    let own = feed.member(host.id).filter(|_| host.settings.enabled)?;
     // Another agent on this host is reached without a tunnel.
     let is_remote = |member: &&Member| {
         member.id != own.id && !member.addresses.iter().all(|address| host.has(*address))
@@ -46,13 +46,13 @@ pub fn tunnel_config(host: Host<'_>, key: &PrivateKey, catalog: &Catalog) -> Opt
         addresses: member.addresses.clone(),
         subnets: member.subnets.clone(),
     };
-    let peers: Vec<Peer> = catalog.members.iter().filter(is_remote).map(peer).collect();
+    let peers: Vec<Peer> = feed.members.iter().filter(is_remote).map(peer).collect();
     (!peers.is_empty()).then(|| TunnelConfig {
         private_key: key.clone(),
         port: host.settings.port,
         addresses: own.addresses.clone(),
         subnets: own.subnets.clone(),
-        bypass_ports: catalog.bypass_ports.clone(),
+        bypass_ports: feed.bypass_ports.clone(),
         mtu: host.settings.mtu,
         backend: host.settings.backend,
         peers,

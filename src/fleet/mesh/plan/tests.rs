@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use stead_network::host_links::{HostLink, HostLinkAddress, LinkKind};
 
 use super::*;
+use crate::DEFAULT_PORT;
 use crate::PrivateKey;
 
 fn all<T: std::str::FromStr<Err: std::fmt::Debug>>(list: &str) -> Vec<T> {
@@ -163,7 +164,7 @@ fn the_nearest_endpoint_is_tried_first() {
 #[test]
 fn a_key_is_used_once_it_is_recorded_and_replaced_when_it_is_due() {
     let key = |byte: u8| Key { secret: PrivateKey([byte; 32]), created_at: 1000, generation: 0 };
-    let catalog = |byte: u8| Catalog {
+    let feed = |byte: u8| Catalog {
         recorded: Some(announcement(key(byte).secret.public_key(), "10.0.0.1", "")),
         members: directory(vec![node(2, "10.0.0.2", "")]).roster().members,
         ..Catalog::default()
@@ -171,16 +172,16 @@ fn a_key_is_used_once_it_is_recorded_and_replaced_when_it_is_due() {
     let mut keys = Keys::default();
     assert!(keys.is_due(&Catalog::default(), 100, 1000));
     keys.begin(key(1));
-    assert!(!keys.confirm(&Catalog::default()) && keys.confirm(&catalog(1)));
-    assert!(!keys.is_due(&catalog(1), 100, 1099) && keys.is_due(&catalog(1), 100, 1100));
-    let mut degraded = catalog(1);
+    assert!(!keys.confirm(&Catalog::default()) && keys.confirm(&feed(1)));
+    assert!(!keys.is_due(&feed(1), 100, 1099) && keys.is_due(&feed(1), 100, 1100));
+    let mut degraded = feed(1);
     degraded.members[0].is_down = true;
     assert!(!keys.is_due(&degraded, 100, 1100));
     assert!(keys.is_due(&Catalog { generation: 1, ..degraded }, 100, 1000));
     keys.begin(key(2));
-    assert!(!keys.is_due(&catalog(1), 100, 1100) && !keys.confirm(&catalog(1)));
+    assert!(!keys.is_due(&feed(1), 100, 1100) && !keys.confirm(&feed(1)));
     assert_eq!((keys.current(), keys.newest()), (Some(&key(1)), Some(&key(2))));
-    assert!(keys.confirm(&catalog(2)) && keys.current() == Some(&key(2)));
+    assert!(keys.confirm(&feed(2)) && keys.current() == Some(&key(2)));
 }
 
 proptest! {

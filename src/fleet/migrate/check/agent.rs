@@ -4,10 +4,19 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
+use stead_api_client::{v1, views};
 use stead_model::Node;
+use stead_view::JobValidation;
 
 use super::UNVERIFIED;
-use crate::api::{self, ApiError, Method, Reader, Transport, segment, text};
+use crate::api::{self, ApiError, Reader, Result, Transport};
+
+views! { "PascalCase"
+    /// The result of a dry run. An agent that is too old reports no `problems`.
+    struct StartReport {
+        problems: Option<Vec<String>>, warnings: Vec<String>, unverified: Vec<String>,
+    }
+}
 
 /// Maximum number of nodes that are read.
 const MAX_NODES: usize = 64;
@@ -28,7 +37,7 @@ pub(super) struct Verdict {
 }
 
 /// Reads the nodes of a Nomad or stead cluster, with the fields that describe their configuration.
-pub(crate) async fn read_nodes(server: Reader<'_>) -> Result<Vec<Node>, ApiError> {
+pub(crate) async fn read_nodes(server: Reader<'_>) -> Result<Vec<Node>> {
     const FIELDS: [&str; 12] = [
         "Attributes",
         "Datacenter",
@@ -44,8 +53,8 @@ pub(crate) async fn read_nodes(server: Reader<'_>) -> Result<Vec<Node>, ApiError
         "Status",
     ];
     let mut nodes = Vec::new();
-    for stub in server.list("/v1/nodes").await?.iter().take(MAX_NODES) {
-        let node = server.get(&format!("/v1/node/{}", segment(text(&stub["ID"])))).await?;
+    for stub in server.stubs(v1::nodes()).await?.iter().take(MAX_NODES) {
+        let node = server.get(v1::node(&stub.id).json()).await?;
         if node.is_null() {
             continue;
         }
@@ -56,7 +65,7 @@ pub(crate) async fn read_nodes(server: Reader<'_>) -> Result<Vec<Node>, ApiError
         for driver in drivers.into_iter().flat_map(Map::values_mut) {
             *driver = json!({ "Detected": driver["Detected"], "Healthy": driver["Healthy"] });
         }
-        let invalid = |error| ApiError::Invalid(format!("invalid node {}: {error}", stub["Name"]));
+        let invalid = |error| ApiError::Invalid(format!("invalid node {:?}: {error}", stub.name));
         nodes.push(Node::deserialize(&selected).map_err(invalid)?);
     }
     Ok(nodes)
@@ -64,10 +73,10 @@ pub(crate) async fn read_nodes(server: Reader<'_>) -> Result<Vec<Node>, ApiError
 
 impl<'a> Cluster<'a> {
     /// Reads the nodes and namespaces. Returns `None` if there are no nodes.
-    pub async fn read(stead: &'a dyn Transport) -> Result<Option<Self>, ApiError> {
+    pub async fn read(stead: &'a dyn Transport) -> Result<Option<Self>> {
         let nodes = read_nodes(Reader::new(stead)).await?;
-        let namespaces = Reader::new(stead).list("/v1/namespaces").await?;
-        let namespaces = namespaces.iter().map(|one| text(&one["Name"]).to_owned()).collect();
+        let namespaces = Reader::new(stead).stubs(v1::namespaces()).await?;
+        let namespaces = namespaces.into_iter().map(|one| one.name).collect();
         Ok((!nodes.is_empty()).then_some(Self { stead, nodes, namespaces }))
     }
 
@@ -78,22 +87,21 @@ impl<'a> Cluster<'a> {
         job: &Value,
         namespace: &str,
         ignored: &[String],
-    ) -> Result<Verdict, ApiError> {
+    ) -> Result<Verdict> {
         let mut job = job.as_object().cloned().unwrap_or_default();
         remove_constraints(&mut job);
         job.remove("Region");
         job.insert("Namespace".to_owned(), namespace.into());
         job.insert("NodePool".to_owned(), "all".into());
         job.insert("Datacenters".to_owned(), json!(["*"]));
-        let target = format!("/v1/validate/job?namespace={}", segment(namespace));
-        let body = json!({ "Job": job }).to_string().into_bytes();
-        let result = api::json(&api::write(self.stead, Method::Put, &target, body).await?)?;
-        let mut warnings = text(&result["Warnings"]).to_owned();
+        let call = v1::validate_job().namespace(namespace).body(&json!({ "Job": job }));
+        let JobValidation { validation_errors, mut warnings, .. } =
+            api::put(self.stead, call).await?;
         for warning in ignored {
             warnings = warnings.replacen(&format!("\n* {warning}"), "", 1);
         }
         let warnings = warnings.split("\n* ").skip(1).map(str::to_owned).collect();
-        Ok(Verdict { errors: api::strings(&result["ValidationErrors"]), warnings })
+        Ok(Verdict { errors: validation_errors, warnings })
     }
 
     /// Has the cluster plan `job` and do a dry run of its start. Returns the steps for the report.
@@ -101,18 +109,13 @@ impl<'a> Cluster<'a> {
         &self,
         job: &Value,
         warnings: &mut Vec<String>,
-    ) -> Result<Vec<String>, ApiError> {
-        let body = job.to_string().into_bytes();
-        let reply = api::write(self.stead, Method::Put, "/v1/validate/start", body).await;
-        let cause = match api::reached(reply.and_then(|reply| api::json(&reply)))? {
-            Ok(report) if report["Problems"].is_array() => {
-                warnings.extend(api::strings(&report["Warnings"]));
-                let unverified = api::strings(&report["Unverified"]);
+    ) -> Result<Vec<String>> {
+        let report = api::put(self.stead, v1::validate_start().body(job).read_as()).await;
+        let cause = match api::reached(report)? {
+            Ok(StartReport { problems: Some(problems), warnings: more, unverified }) => {
+                warnings.extend(more);
                 let unverified = unverified.iter().map(|text| format!("{UNVERIFIED}{text}"));
-                return Ok(api::strings(&report["Problems"])
-                    .into_iter()
-                    .chain(unverified)
-                    .collect());
+                return Ok(problems.into_iter().chain(unverified).collect());
             }
             Err(ApiError::Status { status: 403, .. }) => "it needs a management token".to_owned(),
             Ok(_) | Err(ApiError::Status { status: 404, .. }) => "the agent is too old".to_owned(),

@@ -11,7 +11,8 @@ use stead_driver::{DEFAULT_CAPS, Settings};
 use stead_model::exposure::{DEFAULT_PUBLIC_PORTS, PREDEFINED_NETWORKS};
 use stead_model::{Node, duration};
 use stead_scheduler::constraint::resolve;
-use stead_sys::escape::{Comment, HclString};
+use stead_sys::escape::Comment;
+use stead_traefik::{hcl_block as block, hcl_string};
 
 use super::predecessor;
 use super::setting::{Property, Setting, capability, default_node, setting_of};
@@ -39,19 +40,6 @@ struct Blocks {
     consul: Vec<String>,
     docker: Vec<String>,
     last: Vec<String>,
-}
-
-/// Returns `text` as an HCL string without interpolations.
-pub(crate) fn hcl_string(text: &str) -> String {
-    HclString(text).to_string()
-}
-
-pub(crate) fn block(header: &str, lines: &[String]) -> Vec<String> {
-    if lines.is_empty() {
-        return Vec::new();
-    }
-    let body = lines.iter().map(|line| format!("  {line}"));
-    [format!("{header} {{")].into_iter().chain(body).chain(["}".to_owned()]).collect()
 }
 
 fn enabled(name: &str) -> Vec<String> {

@@ -17,7 +17,6 @@ use std::collections::BTreeSet;
 
 pub use agent::Cluster;
 pub(crate) use agent::read_nodes;
-pub(crate) use config::{block as hcl_block, hcl_string};
 pub use reads::Reads;
 use serde::Serialize;
 use serde_json::Value;
@@ -31,7 +30,7 @@ use stead_scheduler::constraint::{self, ConstraintCache};
 use self::agent::Verdict;
 use self::config::Needs;
 use self::files::{JobFile, PLACEHOLDER};
-use crate::api::{self, ApiError, text};
+use crate::api::{self, Result, text};
 use crate::traefik::{NO_TRAEFIK, Traefik, is_traefik};
 
 /// Phrases of the warnings about something without which a job does not run.
@@ -156,7 +155,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Judges the job in a file.
-    pub async fn add_file(&mut self, file: JobFile) -> Result<(), ApiError> {
+    pub async fn add_file(&mut self, file: JobFile) -> Result<()> {
         let JobFile { name, job, unset } = file;
         let mut report = match job {
             Ok(job) => self.judge(&job, unset.is_empty()).await?,
@@ -181,7 +180,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Judges a job in API JSON, and returns the errors with which its submission is refused.
-    pub(crate) async fn add_job(&mut self, job: &Value) -> Result<Vec<String>, ApiError> {
+    pub(crate) async fn add_job(&mut self, job: &Value) -> Result<Vec<String>> {
         // The import moves the job to stead's region.
         let mut job = job.as_object().cloned().unwrap_or_default();
         job.remove("Region");
@@ -209,7 +208,7 @@ impl<'a> Checker<'a> {
     }
 
     /// `is_complete` is false for a job with stand-ins for its variables.
-    async fn judge(&mut self, json: &Value, is_complete: bool) -> Result<JobReport, ApiError> {
+    async fn judge(&mut self, json: &Value, is_complete: bool) -> Result<JobReport> {
         let namespace = Some(text(&json["Namespace"])).filter(|name| !name.is_empty());
         let (id, namespace) = (text(&json["ID"]).to_owned(), namespace.unwrap_or("default"));
         let mut report = JobReport { id, namespace: namespace.to_owned(), ..JobReport::default() };
@@ -271,7 +270,7 @@ impl<'a> Checker<'a> {
         job: &Value,
         namespace: &str,
         ignored: &[String],
-    ) -> Result<Option<Verdict>, ApiError> {
+    ) -> Result<Option<Verdict>> {
         let Some(cluster) = &self.cluster else { return Ok(None) };
         let exists = cluster.namespaces.contains(namespace);
         let verdict =

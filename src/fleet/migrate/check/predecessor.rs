@@ -2,14 +2,12 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use serde_json::json;
 use stead_model::Node;
 use stead_scheduler::constraint::resolve;
 use stead_sys::escape::Comment;
+use stead_traefik::{hcl_block as block, hcl_string};
 
-use super::config::{block, hcl_string};
 use super::setting::{DATACENTER, NODE_POOL, Setting, setting_of};
-use crate::api::text;
 
 /// Returns the node of `source` on the host of stead's only node, or else the only one.
 pub(super) fn find<'a>(own: &[Node], source: &'a [Node]) -> Option<&'a Node> {
@@ -32,16 +30,16 @@ pub(super) fn targets(node: &Node) -> Vec<String> {
 
 /// Returns the node's `reserved` block, and comments for its blocks that no job uses.
 pub(super) fn client_lines(node: &Node, is_used: impl Fn(&Setting) -> bool) -> Vec<String> {
-    let reserved = json!(node.reserved_resources);
+    let reserved = &node.reserved_resources;
     let amounts = [
-        ("cpu", &reserved["Cpu"]["CpuShares"]),
-        ("memory", &reserved["Memory"]["MemoryMB"]),
-        ("disk", &reserved["Disk"]["DiskMB"]),
+        ("cpu", reserved.cpu.cpu_shares),
+        ("memory", reserved.memory.memory_mb),
+        ("disk", reserved.disk.disk_mb),
     ];
-    let amounts = amounts.into_iter().filter(|(_, amount)| amount.as_u64() > Some(0));
+    let amounts = amounts.into_iter().filter(|(_, amount)| *amount > 0);
     let mut fields: Vec<String> =
         amounts.map(|(key, amount)| format!("{key} = {amount}")).collect();
-    let ports = text(&reserved["Networks"]["ReservedHostPorts"]);
+    let ports = &reserved.networks.reserved_host_ports;
     fields.extend((!ports.is_empty()).then(|| format!("reserved_ports = {}", hcl_string(ports))));
     let volumes = node.host_volumes.keys().cloned().map(Setting::HostVolume);
     let networks = node.host_networks.keys().cloned().map(Setting::HostNetwork);

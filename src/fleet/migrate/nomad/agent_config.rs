@@ -2,9 +2,10 @@
 //! secret, and are not shown.
 
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_sys::escape::Comment;
 
-use crate::api::{self, ApiError, Reader, items, text};
+use crate::api::{Reader, Result, items, text};
 
 /// The settings that are empty by default: a JSON pointer into the agent's `config`, and the name.
 const SETTINGS: [(&str, &str); 15] = [
@@ -37,8 +38,8 @@ fn is_set(value: &Value) -> bool {
 }
 
 /// Returns the comments that end the configuration.
-pub(super) async fn remarks(nomad: Reader<'_>) -> Result<String, ApiError> {
-    let agent = api::reached(nomad.get("/v1/agent/self").await)?.unwrap_or_default();
+pub(super) async fn remarks(nomad: Reader<'_>) -> Result<String> {
+    let agent = nomad.find(v1::agent().json()).await?;
     let config = &agent["config"];
     let set = SETTINGS.iter().filter(|(pointer, _)| config.pointer(pointer).is_some_and(is_set));
     let mut names: Vec<String> = set.map(|(_, name)| (*name).to_owned()).collect();

@@ -4,18 +4,20 @@
 mod agent_config;
 mod job;
 mod remainder;
-pub(crate) mod volumes;
+mod volumes;
 
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::acl::ANONYMOUS;
 use stead_model::acl::rules::{NamespaceRule, VariableCapability};
 use stead_model::glob;
 use stead_model::vault::{SECRET_PREFIX, acl_name};
 use stead_sys::escape::HclString;
 
-use crate::api::{self, ApiError, Reader, Transport, segment, text};
+use crate::api::{self, ApiError, Reader, Result, Transport, text};
 use crate::check::{self, Checker, Cluster, Preflight};
 use crate::plan::{self, Conflicts, Current, Object, Plan, Write};
+use crate::source::nomad::{JobVersion, Policy, Stub, Variable};
 
 /// Name of the ledger of this source.
 pub(crate) const SOURCE: &str = "nomad";
@@ -38,7 +40,7 @@ pub async fn plan(
     destination: &dyn Transport,
     conflicts: Conflicts,
     preflight: &dyn Preflight,
-) -> Result<Plan, ApiError> {
+) -> Result<Plan> {
     let stead = Reader::new(destination);
     let (servers, mut plan) =
         (Servers { nomad, stead }, Plan::new(stead, SOURCE, conflicts).await?);
@@ -64,46 +66,43 @@ pub(crate) fn qualified(namespace: &str, name: &str) -> String {
     format!("{namespace}/{name}")
 }
 
-async fn namespaces_and_pools(servers: Servers<'_>, plan: &mut Plan) -> Result<(), ApiError> {
-    let kinds: [(&'static str, &str, &[&str]); 2] = [
-        ("namespace", "/v1/namespace", &["Name", "Description", "Meta", "Capabilities"]),
-        ("node pool", "/v1/node/pool", &["Name", "Description", "Meta"]),
-    ];
-    for (kind, route, fields) in kinds {
-        let listed = match servers.nomad.list(&format!("{route}s")).await {
+async fn namespaces_and_pools(servers: Servers<'_>, plan: &mut Plan) -> Result<()> {
+    let fields = ["Name", "Description", "Meta", "Capabilities"];
+    for (kind, list) in
+        [("namespace", v1::namespaces().json()), ("node pool", v1::node_pools().json())]
+    {
+        let listed = match servers.nomad.list::<Value>(list.read_as()).await {
             // Nomad has had node pools since 1.6.
             Err(ApiError::Status { status: 404, .. }) => Ok(Vec::new()),
             other => other,
         };
         for source in plan.listed(kind, listed)? {
             let name = text(&source["Name"]);
-            if kind == "namespace" || !matches!(name, "all" | "default") {
-                let target = format!("{route}/{}", segment(name));
-                let object = plan::copy_fields(servers.stead, target, &source, fields).await;
-                plan.add(kind, name.to_owned(), api::reached(object)?);
-            }
+            let (route, fields) = match (kind, name) {
+                ("namespace", _) => (v1::namespace(name).json(), &fields[..]),
+                (_, "all" | "default") => continue,
+                _ => (v1::node_pool(name).json(), &fields[..3]),
+            };
+            let object = plan::copy_fields(servers.stead, route, &source, fields).await;
+            plan.add(kind, name.to_owned(), api::reached(object)?);
         }
     }
     Ok(())
 }
 
 /// Compares an ACL policy with stead's policy of that name.
-pub(crate) async fn copy_policy(
-    stead: Reader<'_>,
-    policy: &Value,
-) -> Result<Option<Object>, ApiError> {
-    let target = format!("/v1/acl/policy/{}", segment(text(&policy["Name"])));
-    plan::copy_fields(stead, target, policy, &["Name", "Description", "Rules", "JobACL"]).await
+pub(crate) async fn copy_policy(stead: Reader<'_>, policy: &Value) -> Result<Option<Object>> {
+    let route = v1::policy(text(&policy["Name"])).json();
+    plan::copy_fields(stead, route, policy, &["Name", "Description", "Rules", "JobACL"]).await
 }
 
-async fn policies(servers: Servers<'_>, plan: &mut Plan) -> Result<(), ApiError> {
-    for stub in plan.listed(POLICY, servers.nomad.list("/v1/acl/policies").await)? {
-        let name = text(&stub["Name"]);
+async fn policies(servers: Servers<'_>, plan: &mut Plan) -> Result<()> {
+    for stub in plan.listed(POLICY, servers.nomad.stubs(v1::policies()).await)? {
+        let name = stub.name.as_str();
         if name == ANONYMOUS {
             continue;
         }
-        let read = servers.nomad.get(&format!("/v1/acl/policy/{}", segment(name))).await;
-        let policy = match api::reached(read)? {
+        let policy = match api::reached(servers.nomad.get(v1::policy(name).json()).await)? {
             Ok(policy) if policy.is_object() => policy,
             other => {
                 plan.add(POLICY, name.to_owned(), other.map(|_| None));
@@ -111,8 +110,9 @@ async fn policies(servers: Servers<'_>, plan: &mut Plan) -> Result<(), ApiError>
             }
         };
         plan.add(POLICY, name.to_owned(), api::reached(copy_policy(servers.stead, &policy).await)?);
-        let Some(namespace) = namespace_reaching_secrets(text(&policy["Rules"])) else { continue };
-        if text(&policy["JobACL"]["Namespace"]).is_empty() {
+        let policy: Policy = api::decode(policy)?;
+        let Some(namespace) = namespace_reaching_secrets(&policy.rules) else { continue };
+        if policy.job_acl.as_ref().is_none_or(|it| it.namespace.is_empty()) {
             plan.notes.push(format!(
                 "ACL policy {name:?} also covers Vault's secrets, which are the variables below \
                  `{SECRET_PREFIX}`; add a `deny` rule for `{SECRET_PREFIX}*` if its tokens must not \
@@ -144,12 +144,11 @@ fn namespace_reaching_secrets(rules: &str) -> Option<String> {
 }
 
 /// Returns a policy that keeps the jobs of `policy` from reading Vault's secrets as variables.
-fn secrets_fence(policy: &Value, namespace: &str) -> Value {
-    let name = text(&policy["Name"]);
+fn secrets_fence(Policy { name, job_acl, .. }: &Policy, namespace: &str) -> Value {
     json!({
         "Name": format!("no-{}", acl_name(name)),
         "Description": format!("Excludes Vault's secrets from the wildcards of the policy {name}"),
-        "JobACL": policy["JobACL"],
+        "JobACL": job_acl,
         "Rules": format!(
             "namespace {} {{\n  variables {{\n    path \"{SECRET_PREFIX}*\" {{\n      \
              capabilities = [\"deny\"]\n    }}\n  }}\n}}\n",
@@ -158,54 +157,44 @@ fn secrets_fence(policy: &Value, namespace: &str) -> Value {
     })
 }
 
-async fn roles(servers: Servers<'_>, plan: &mut Plan) -> Result<(), ApiError> {
-    for role in plan.listed("ACL role", servers.nomad.list("/v1/acl/roles").await)? {
-        let (name, description) = (text(&role["Name"]), text(&role["Description"]));
-        let object =
-            plan::copy_role(servers.stead, name, description, plan::linked_policies(&role));
-        plan.add("ACL role", name.to_owned(), api::reached(object.await)?);
+async fn roles(servers: Servers<'_>, plan: &mut Plan) -> Result<()> {
+    for role in plan.listed("ACL role", servers.nomad.list(v1::roles()).await)? {
+        let policies = plan::linked_policies(&role);
+        let object = plan::copy_role(servers.stead, &role.name, &role.description, policies);
+        plan.add("ACL role", role.name.clone(), api::reached(object.await)?);
     }
     Ok(())
 }
 
-async fn variables(servers: Servers<'_>, plan: &mut Plan) -> Result<(), ApiError> {
-    let stubs = plan.listed("variable", servers.nomad.list("/v1/vars?namespace=*").await)?;
+async fn variables(servers: Servers<'_>, plan: &mut Plan) -> Result<()> {
+    let stubs =
+        plan.listed("variable", servers.nomad.stubs(v1::variables().namespace("*")).await)?;
     let objects = api::concurrently(stubs.iter().map(|stub| variable(servers, stub))).await?;
     for (stub, object) in stubs.iter().zip(objects) {
-        plan.add("variable", qualified(text(&stub["Namespace"]), text(&stub["Path"])), object);
+        plan.add("variable", qualified(&stub.namespace, &stub.path), object);
     }
     Ok(())
 }
 
-async fn variable(servers: Servers<'_>, stub: &Value) -> Result<Option<Object>, ApiError> {
-    let (namespace, path) = (text(&stub["Namespace"]), text(&stub["Path"]));
-    let target = format!("/v1/var/{}?namespace={}", api::path(path), segment(namespace));
-    let source = servers.nomad.get(&target).await?;
+async fn variable(servers: Servers<'_>, stub: &Stub) -> Result<Option<Object>> {
+    let route = api::below(v1::variable(""), &stub.path).namespace(&stub.namespace);
+    let Variable { items } = servers.nomad.get(route.clone().read_as()).await?;
     // A variable without items is only a lock, and the ledger of another stead describes that one.
-    let has_items = source["Items"].as_object().is_some_and(|items| !items.is_empty());
-    if !has_items || (namespace == "default" && crate::ledger::is_ledger(path)) {
+    if items.0.is_empty() || (stub.namespace == "default" && crate::ledger::is_ledger(&stub.path)) {
         return Ok(None);
     }
-    let (current, index) = servers.stead.get_indexed(&target).await?;
-    let body = json!({ "Items": source["Items"] });
-    Ok(Some(Object {
-        current: Current::of(&current, current["Items"] == source["Items"]),
-        writes: vec![Write::json(format!("{target}&cas={index}"), &body)],
-        ..Object::default()
-    }))
+    let (current, index) = servers.stead.get_indexed(&route.target()).await?;
+    let current = api::decode::<Option<Variable>>(current)?;
+    let write = route.with("cas", &index.to_string()).body(&json!({ "Items": items }));
+    Ok(Some(Object::new(current.map(|it| Current { index, is_equal: it.items == items }), &write)))
 }
 
-async fn jobs(
-    servers: Servers<'_>,
-    checker: &mut Checker<'_>,
-    plan: &mut Plan,
-) -> Result<(), ApiError> {
-    let mut stubs = plan.listed(JOB, servers.nomad.list("/v1/jobs?namespace=*").await)?;
-    stubs.retain(|stub| text(&stub["ParentID"]).is_empty());
+async fn jobs(servers: Servers<'_>, checker: &mut Checker<'_>, plan: &mut Plan) -> Result<()> {
+    let stubs = plan.listed(JOB, servers.nomad.jobs().await)?;
     let results = api::concurrently(stubs.iter().map(|stub| read_job(servers, stub))).await?;
     let (mut idle, mut uses_vault) = (Vec::new(), false);
     for (stub, result) in stubs.iter().zip(results) {
-        let name = qualified(text(&stub["Namespace"]), text(&stub["ID"]));
+        let name = qualified(&stub.namespace, &stub.id);
         let (job, object) = match result {
             Ok(Some(found)) => found,
             other => {
@@ -213,7 +202,7 @@ async fn jobs(
                 continue;
             }
         };
-        if stub["Stop"] == true || stub["Status"] == "dead" {
+        if stub.stop || stub.status == "dead" {
             idle.push(name.clone());
         }
         uses_vault |= job::uses_vault(&job);
@@ -239,35 +228,33 @@ async fn jobs(
     Ok(())
 }
 
-async fn read_job(servers: Servers<'_>, stub: &Value) -> Result<Option<(Value, Object)>, ApiError> {
-    let (id, namespace) = (segment(text(&stub["ID"])), segment(text(&stub["Namespace"])));
-    let target = |suffix: &str| format!("/v1/job/{id}{suffix}?namespace={namespace}");
-    let stored = servers.nomad.get(&target("")).await?;
-    let Some(version) = stored["Version"].as_u64() else { return Ok(None) };
-    let submission = submission(servers.nomad, &target("/submission"), version).await?;
+async fn read_job(servers: Servers<'_>, stub: &Stub) -> Result<Option<(Value, Object)>> {
+    let Stub { id, namespace, .. } = stub;
+    let stored = servers.nomad.get(v1::job(id).namespace(namespace).json()).await?;
+    let Some(version) = api::decode::<JobVersion>(stored.clone())?.version else { return Ok(None) };
+    let submission = submission(servers.nomad, stub, version).await?;
     let job = job::as_submitted(stored, text(&submission["Source"]));
 
-    let current = servers.stead.get(&target("")).await?;
-    let index = current["JobModifyIndex"].as_u64();
+    let current = servers.stead.get(v1::job(id).namespace(namespace).json()).await?;
     let is_equal = job::is_same(&job, &current);
+    let JobVersion { version, job_modify_index: index, stop, version_tag } = api::decode(current)?;
     let register = json!({
         "Job": job, "Submission": submission,
         "EnforceIndex": true, "JobModifyIndex": index.unwrap_or_default(),
     });
-    let version = current["Version"].as_u64().map_or(0, |version| version.saturating_add(1));
+    let register = v1::update_job(id).namespace(namespace).body(&register);
+    let version = version.map_or(0, |version| version.saturating_add(1));
     let tag = if version == 0 { TAG.to_owned() } else { format!("{TAG}-{version}") };
-    let tagging = |tag: &str| {
-        Write::json(target(&format!("/versions/{tag}/tag")), &json!({ "Latest": true }))
-    };
+    let tagging =
+        |tag| v1::tag_version(id, tag).namespace(namespace).body(&json!({ "Latest": true }));
     // An interrupted import has registered the job and has not tagged it.
-    if is_equal && version == 1 && current["Stop"] == true && current["VersionTag"].is_null() {
-        let (current, writes) = (Some(Current::incomplete()), vec![tagging(TAG)]);
-        return Ok(Some((job, Object { current, writes, ..Object::default() })));
+    if is_equal && version == 1 && stop == Some(true) && version_tag.is_none() {
+        return Ok(Some((job, Object::new(Some(Current::incomplete()), &tagging(TAG)))));
     }
     let object = Object {
         current: index.map(|index| Current { index, is_equal }),
-        writes: vec![Write::json(target(""), &register), tagging(&tag)],
-        protection: (current["Stop"] == false).then_some(
+        writes: vec![Write::of(&register), Write::of(&tagging(&tag))],
+        protection: (stop == Some(false)).then_some(
             "it differs and is not stopped in stead; hint: update it with `stead job run`, or stop \
              it and pass -overwrite",
         ),
@@ -278,11 +265,12 @@ async fn read_job(servers: Servers<'_>, stub: &Value) -> Result<Option<(Value, O
 
 /// Returns the newest source of a job, or null. Scaling or stopping a job creates a version that
 /// has none.
-async fn submission(nomad: Reader<'_>, target: &str, version: u64) -> Result<Value, ApiError> {
+async fn submission(nomad: Reader<'_>, job: &Stub, version: u64) -> Result<Value> {
     /// Nomad keeps the sources of this many versions.
     const KEPT_VERSIONS: usize = 6;
     for version in (0..=version).rev().take(KEPT_VERSIONS) {
-        let found = nomad.get(&format!("{target}&version={version}")).await?;
+        let call = v1::job_submission(&job.id).namespace(&job.namespace).json();
+        let found = nomad.get(call.with("version", &version.to_string())).await?;
         if !text(&found["Source"]).is_empty() {
             let fields = ["Source", "Format", "VariableFlags", "Variables"].into_iter();
             let fields = fields.filter(|field| !found[*field].is_null());

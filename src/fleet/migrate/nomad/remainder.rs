@@ -1,21 +1,22 @@
 //! Checks Nomad's token, and adds the steps that follow the import.
 
-use serde_json::Value;
+use stead_api_client::v1;
+use stead_view::AclToken;
 
-use crate::api::{self, ApiError, Reader};
+use crate::api::{self, ApiError, Reader, Result};
 use crate::plan::Plan;
 
 /// Checks the source's token, and returns whether the source has ACLs enabled.
-pub(super) async fn check_token(nomad: Reader<'_>, plan: &mut Plan) -> Result<bool, ApiError> {
-    let token = match api::reached(nomad.get("/v1/acl/token/self").await)? {
+pub(super) async fn check_token(nomad: Reader<'_>, plan: &mut Plan) -> Result<bool> {
+    let token = match api::reached(nomad.get(v1::own_token()).await)? {
         Err(error) if error.is_acl_disabled() => return Ok(false),
-        Err(ApiError::Status { status: 403, .. }) => Value::Null,
+        Err(ApiError::Status { status: 403, .. }) => AclToken::default(),
         other => other?,
     };
-    if token["AccessorID"] == "acls-disabled" {
+    if token.accessor_id == "acls-disabled" {
         return Ok(false);
     }
-    if token["Type"] != "management" {
+    if token.kind != "management" {
         let reason = "Nomad hides the objects that the token cannot read; hint: repeat the import \
                       with a management token in NOMAD_TOKEN or -from-token-file";
         plan.fail("hidden object", "*".to_owned(), reason.to_owned());
@@ -24,11 +25,7 @@ pub(super) async fn check_token(nomad: Reader<'_>, plan: &mut Plan) -> Result<bo
 }
 
 /// Adds the notes.
-pub(super) async fn describe(
-    nomad: Reader<'_>,
-    stead: Reader<'_>,
-    plan: &mut Plan,
-) -> Result<(), ApiError> {
+pub(super) async fn describe(nomad: Reader<'_>, stead: Reader<'_>, plan: &mut Plan) -> Result<()> {
     if oversubscribes(nomad).await? && !oversubscribes(stead).await? {
         plan.notes.push(
             "Nomad allows `memory_max`; run `stead operator scheduler set-config \
@@ -44,8 +41,6 @@ pub(super) async fn describe(
     Ok(())
 }
 
-async fn oversubscribes(server: Reader<'_>) -> Result<bool, ApiError> {
-    let config = api::reached(server.get("/v1/operator/scheduler/configuration").await)?;
-    Ok(config
-        .is_ok_and(|config| config["SchedulerConfig"]["MemoryOversubscriptionEnabled"] == true))
+async fn oversubscribes(server: Reader<'_>) -> Result<bool> {
+    Ok(server.find(v1::scheduler()).await?.scheduler_config.memory_oversubscription_enabled)
 }

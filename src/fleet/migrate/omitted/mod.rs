@@ -10,15 +10,15 @@ mod vault;
 pub use consul::of_consul;
 pub use nomad::of_nomad;
 use serde::Serialize;
-use serde_json::Value;
 pub use vault::of_vault;
 
-use crate::api::{self, ApiError, text};
+use crate::api::{self, ApiError, Result};
 use crate::plan::{Action, Plan};
 use crate::report::one_line;
 
 /// Maximum number of names in a line of the report.
 const MAX_NAMES: usize = 20;
+const NO_EQUIVALENT: &str = "stead has no equivalent";
 
 /// The objects that stay at the source.
 #[derive(Debug, Default, Serialize)]
@@ -51,11 +51,7 @@ impl Omitted {
 
     /// Returns a list of `kind`. It is empty after a failure, which is recorded unless the source
     /// lacks the feature.
-    fn read<T: Default>(
-        &mut self,
-        kind: &'static str,
-        result: Result<T, ApiError>,
-    ) -> Result<T, ApiError> {
+    fn read<T: Default>(&mut self, kind: &'static str, result: Result<T>) -> Result<T> {
         Ok(api::reached(result)?.unwrap_or_else(|error| {
             if !error.is_acl_disabled()
                 && !matches!(error, ApiError::Status { status: 404 | 501, .. })
@@ -95,9 +91,8 @@ impl Omitted {
 
 /// Names an object by those of its `fields` that are set. No other field is shown, because a list
 /// can hold secrets.
-fn name(object: &Value, fields: &[&str]) -> String {
-    let parts = fields.iter().map(|field| text(&object[*field])).filter(|part| !part.is_empty());
-    parts.collect::<Vec<_>>().join("/")
+fn name(fields: &[&str]) -> String {
+    fields.iter().copied().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
 }
 
 #[cfg(test)]

@@ -1,106 +1,73 @@
 //! The objects that stay in Nomad.
 
-use serde_json::Value;
+use stead_api_client::{Call, v1};
 use stead_model::acl::ANONYMOUS;
 
-use super::{Omitted, name};
-use crate::api::{self, ApiError, Reader, text};
-use crate::nomad::volumes;
+use super::{NO_EQUIVALENT, Omitted, name};
+use crate::api::{self, ApiError, Reader, Result};
 use crate::plan::is_same;
+use crate::source::nomad::{self as source, JobVersion, Stub};
 
-const JOBS: &str = "/v1/jobs?namespace=*";
-const NO_EQUIVALENT: &str = "stead has no equivalent";
+/// Returns the name of an entry of a list, if the import omits that entry.
+type Select = fn(Stub) -> Option<String>;
 
-/// The kind, the route of its list, the fields of a name, the selection, and the hint.
-type List = (&'static str, &'static str, &'static [&'static str], fn(&Value) -> bool, &'static str);
+async fn lists(nomad: Reader<'_>, omitted: &mut Omitted) -> Result<()> {
+    let mut add = async |kind, list: Call, select: Select, hint| {
+        let all = omitted.read(kind, nomad.stubs(list).await)?;
+        omitted.add(kind, all.into_iter().filter_map(select), hint);
+        Ok::<_, ApiError>(())
+    };
+    let all: Select = |it| Some(it.name);
+    let volumes = |kind| v1::volumes().with("type", kind).namespace("*").json();
 
-const LISTS: [List; 11] = [
-    (
-        "ACL tokens",
-        "/v1/acl/tokens",
-        &["Name"],
-        |_| true,
-        "create those that you need with `stead acl token create`",
-    ),
-    (
-        "ACL policies",
-        "/v1/acl/policies",
-        &["Name"],
-        |policy| policy["Name"] == ANONYMOUS,
-        "it applies to every caller without a token; if needed, use `stead acl policy apply`",
-    ),
-    (
-        "auth methods",
-        "/v1/acl/auth-methods",
-        &["Name"],
-        |_| true,
-        "create them with `stead acl auth-method create`",
-    ),
-    (
-        "binding rules",
-        "/v1/acl/binding-rules",
-        &["AuthMethod", "ID"],
-        |_| true,
-        "create them with `stead acl binding-rule create`",
-    ),
-    (
-        "secrets of CSI volumes",
-        volumes::LIST,
-        &["Namespace", "ID"],
-        |_| true,
-        "Nomad hides them; if a volume's file has `secrets`, run `stead volume register` with it",
-    ),
-    (
-        "dynamic host volumes",
-        "/v1/volumes?type=host&namespace=*",
-        &["Namespace", "Name"],
-        |_| true,
-        "keep their directories, and use them with `stead volume register` or `host_volume`",
-    ),
-    (
-        "locks",
-        "/v1/vars?namespace=*",
-        &["Namespace", "Path"],
-        |variable| variable["Lock"].is_object(),
-        "their holders must acquire them again",
-    ),
-    (
-        "launches of jobs",
-        JOBS,
-        &["Namespace", "ID"],
-        |job| !text(&job["ParentID"]).is_empty(),
-        "let those that still run complete in Nomad",
-    ),
-    ("quotas", "/v1/quotas", &["Name"], |_| true, NO_EQUIVALENT),
-    ("Sentinel policies", "/v1/sentinel/policies", &["Name"], |_| true, NO_EQUIVALENT),
-    (
-        "scheduler settings of node pools",
-        "/v1/node/pools",
-        &["Name"],
-        |pool| pool["SchedulerConfiguration"].is_object(),
-        NO_EQUIVALENT,
-    ),
-];
+    let hint = "create those that you need with `stead acl token create`";
+    add("ACL tokens", v1::tokens().json(), all, hint).await?;
+    let hint =
+        "it applies to every caller without a token; if needed, use `stead acl policy apply`";
+    let select: Select = |it| (it.name == ANONYMOUS).then_some(it.name);
+    add("ACL policies", v1::policies().json(), select, hint).await?;
+    let hint = "create them with `stead acl auth-method create`";
+    add("auth methods", v1::auth_methods().json(), all, hint).await?;
+    let hint = "create them with `stead acl binding-rule create`";
+    let select: Select = |it| Some(name(&[&it.auth_method, &it.id]));
+    add("binding rules", v1::binding_rules().json(), select, hint).await?;
+
+    let hint =
+        "Nomad hides them; if a volume's file has `secrets`, run `stead volume register` with it";
+    let select: Select = |it| Some(name(&[&it.namespace, &it.id]));
+    add("secrets of CSI volumes", volumes("csi"), select, hint).await?;
+    let hint = "keep their directories, and use them with `stead volume register` or `host_volume`";
+    let select: Select = |it| Some(name(&[&it.namespace, &it.name]));
+    add("dynamic host volumes", volumes("host"), select, hint).await?;
+    let hint = "their holders must acquire them again";
+    let select: Select = |it| it.lock.map(|_| name(&[&it.namespace, &it.path]));
+    add("locks", v1::variables().namespace("*").json(), select, hint).await?;
+    let hint = "let those that still run complete in Nomad";
+    let select: Select = |it| (!it.parent_id.is_empty()).then(|| name(&[&it.namespace, &it.id]));
+    add("launches of jobs", v1::jobs().namespace("*").json(), select, hint).await?;
+
+    add("quotas", source::quotas().json(), all, NO_EQUIVALENT).await?;
+    add("Sentinel policies", source::sentinel_policies().json(), all, NO_EQUIVALENT).await?;
+    let select: Select = |it| it.scheduler_configuration.map(|_| it.name);
+    add("scheduler settings of node pools", v1::node_pools().json(), select, NO_EQUIVALENT).await
+}
 
 /// Lists the objects that the import from Nomad does not copy.
-pub async fn of_nomad(nomad: Reader<'_>, stead: Reader<'_>) -> Result<Omitted, ApiError> {
+pub async fn of_nomad(nomad: Reader<'_>, stead: Reader<'_>) -> Result<Omitted> {
     let mut omitted = Omitted::default();
-    for (kind, target, fields, is_omitted, hint) in LISTS {
-        let all = omitted.read(kind, nomad.list(target).await)?;
-        omitted.add(kind, all.iter().filter(|it| is_omitted(it)).map(|it| name(it, fields)), hint);
-    }
+    lists(nomad, &mut omitted).await?;
     histories(nomad, &mut omitted).await?;
 
     let kind = "other regions";
-    let mut regions = api::strings(&omitted.read(kind, nomad.get("/v1/regions").await)?);
+    let mut regions = omitted.read(kind, nomad.get(v1::regions()).await)?;
     if regions.len() > 1 {
-        let members = omitted.read(kind, nomad.get("/v1/agent/members").await)?;
-        regions.retain(|region| region != text(&members["ServerRegion"]));
+        let own: source::Members = omitted.read(kind, nomad.get(v1::members().read_as()).await)?;
+        regions.retain(|region| *region != own.server_region);
         omitted.add(kind, regions, "import each from one of its own servers");
     }
 
-    let (kind, target) = ("scheduler settings", "/v1/operator/scheduler/configuration");
-    let (source, own) = (omitted.read(kind, nomad.get(target).await)?, stead.get(target).await?);
+    let (kind, call) = ("scheduler settings", || v1::scheduler().json());
+    let (source, own) = (omitted.read(kind, nomad.get(call()).await)?, stead.get(call()).await?);
     let (source, own) = (&source["SchedulerConfig"], &own["SchedulerConfig"]);
     let fields = ["MemoryOversubscriptionEnabled", "PreemptionConfig", "SchedulerAlgorithm"];
     let differs = |field: &&str| source.is_object() && !is_same(&source[*field], &own[*field]);
@@ -109,14 +76,12 @@ pub async fn of_nomad(nomad: Reader<'_>, stead: Reader<'_>) -> Result<Omitted, A
     Ok(omitted)
 }
 
-async fn histories(nomad: Reader<'_>, omitted: &mut Omitted) -> Result<(), ApiError> {
+async fn histories(nomad: Reader<'_>, omitted: &mut Omitted) -> Result<()> {
     let kind = "earlier versions of jobs";
-    let mut stubs = omitted.read(kind, nomad.list(JOBS).await)?;
-    stubs.retain(|stub| text(&stub["ParentID"]).is_empty());
-    let reads = stubs.iter().map(|stub| async move {
-        let [id, namespace] = ["ID", "Namespace"].map(|field| api::segment(text(&stub[field])));
-        let job = nomad.get(&format!("/v1/job/{id}?namespace={namespace}")).await;
-        job.map(|job| (job["Version"].as_u64() > Some(0)).then(|| name(stub, &["Namespace", "ID"])))
+    let stubs = omitted.read(kind, nomad.jobs().await)?;
+    let reads = stubs.iter().map(|Stub { id, namespace, .. }| async move {
+        let job = nomad.get::<JobVersion>(v1::job(id).namespace(namespace).read_as()).await;
+        job.map(|job| (job.version > Some(0)).then(|| name(&[namespace, id])))
     });
     let mut names = Vec::new();
     for result in api::concurrently(reads).await? {

@@ -1,14 +1,13 @@
 //! The objects that stay in Vault.
 
-use serde_json::Value;
 use stead_model::vault::acl_name;
 
-use super::Omitted;
-use crate::api::{self, ApiError, Reader, text};
+use super::{NO_EQUIVALENT, Omitted};
+use crate::api::{self, Reader, Result};
 use crate::plan::Plan;
-use crate::vault::secrets::{BUILT_IN_ENGINES, list, walk};
+use crate::source::vault::{self as source, History, list};
+use crate::vault::secrets::{BUILT_IN_ENGINES, walk};
 
-const NO_EQUIVALENT: &str = "stead has no equivalent";
 const GRANT: &str = "if a job depends on their policies, run `stead vault allow`";
 
 /// The kind, the folder that lists it, and the hint.
@@ -21,17 +20,8 @@ const LISTS: [(&str, &str, &str); 6] = [
     ("secrets in the token's cubbyhole", "cubbyhole/", "move them to a KV mount first"),
 ];
 
-fn mounts(table: &Value) -> impl Iterator<Item = (&str, &str, &Value)> {
-    let all = table["data"].as_object().into_iter().flatten();
-    all.map(|(path, it)| (path.trim_matches('/'), text(&it["type"]).trim_start_matches("ns_"), it))
-}
-
 /// Lists the objects that `plan`, an import from Vault, does not copy.
-pub async fn of_vault(
-    vault: Reader<'_>,
-    auth_path: &str,
-    plan: &Plan,
-) -> Result<Omitted, ApiError> {
+pub async fn of_vault(vault: Reader<'_>, auth_path: &str, plan: &Plan) -> Result<Omitted> {
     let (mut omitted, auth_path) = (Omitted::default(), auth_path.trim_matches('/'));
     for (kind, folder, hint) in LISTS {
         let names = omitted.read(kind, list(vault, folder).await)?;
@@ -49,16 +39,18 @@ pub async fn of_vault(
         omitted.add(kind, names, "the imported jobs keep only their access to KV secrets");
     }
     let kind = "auth methods";
-    let methods = omitted.read(kind, vault.get("/v1/sys/auth").await)?;
-    let others = mounts(&methods).map(|(path, ..)| path).filter(|path| *path != auth_path);
+    let methods = omitted.read(kind, vault.get(source::auth_methods()).await)?.data;
+    let others =
+        methods.keys().map(|path| path.trim_matches('/')).filter(|path| *path != auth_path);
     omitted.add(kind, others.map(str::to_owned), "their users and tokens have no access to stead");
 
     let (kind, mut others) = ("data of other engines", Vec::new());
-    let engines = omitted.read(kind, vault.get("/v1/sys/mounts").await)?;
-    for (path, engine, mount) in mounts(&engines) {
+    let engines = omitted.read(kind, vault.get(source::engines()).await)?;
+    for (path, mount) in engines.data.iter().flatten() {
+        let (path, engine) = (path.trim_matches('/'), mount.engine.trim_start_matches("ns_"));
         if !matches!(engine, "kv" | "generic") {
             others.extend((!BUILT_IN_ENGINES.contains(&engine)).then(|| path.to_owned()));
-        } else if mount["options"]["version"] == "2" {
+        } else if mount.options.version == "2" {
             histories(vault, path, &mut omitted).await?;
         }
     }
@@ -67,13 +59,13 @@ pub async fn of_vault(
 }
 
 /// Adds the secrets that have recoverable data besides their current version.
-async fn histories(vault: Reader<'_>, mount: &str, omitted: &mut Omitted) -> Result<(), ApiError> {
+async fn histories(vault: Reader<'_>, mount: &str, omitted: &mut Omitted) -> Result<()> {
     let (kind, root) = ("earlier or deleted versions of secrets", &format!("{mount}/metadata/"));
     // The import's own plan reports the folders that cannot be listed.
     let paths = walk(vault, root, &mut Plan::default()).await?;
     let reads = paths.iter().map(|path| async move {
-        let found = vault.get(&format!("/v1/{}", api::path(&format!("{root}{path}")))).await;
-        found.map(|found| has_history(&found["data"]).then(|| format!("{mount}/{path}")))
+        let found = source::read(vault, &format!("{root}{path}")).await;
+        found.map(|found| has_history(&found).then(|| format!("{mount}/{path}")))
     });
     let mut names = Vec::new();
     for result in api::concurrently(reads).await? {
@@ -83,10 +75,8 @@ async fn histories(vault: Reader<'_>, mount: &str, omitted: &mut Omitted) -> Res
     Ok(())
 }
 
-fn has_history(metadata: &Value) -> bool {
-    let current = metadata["current_version"].to_string();
-    metadata["versions"].as_object().into_iter().flatten().any(|(number, version)| {
-        version["destroyed"] != true
-            && (*number != current || !text(&version["deletion_time"]).is_empty())
+fn has_history(History { current_version, versions }: &History) -> bool {
+    versions.iter().any(|(number, it)| {
+        !it.destroyed && (*number != current_version.to_string() || !it.deletion_time.is_empty())
     })
 }

@@ -10,7 +10,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
 use stead_model::acl::JobAcl;
 use stead_model::vault::{Block, acl_name, job_acl_name};
 use stead_model::{Job, Task};
@@ -18,6 +17,7 @@ use stead_model::{Job, Task};
 use super::login::{self, Claims};
 use super::rules::Rules;
 use super::translate::{Store, Translation};
+use crate::source::vault::Role;
 
 /// The access control of a Vault server.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ pub(super) struct Access {
     /// The translations of the policies that have such rules and no templates.
     pub(super) shared: BTreeMap<String, Translation>,
     /// The roles of Nomad's auth method.
-    pub(super) roles: BTreeMap<String, Value>,
+    pub(super) roles: BTreeMap<String, Role>,
     pub(super) default_role: String,
     /// Accessor of that auth method.
     pub(super) accessor: String,
@@ -186,7 +186,7 @@ impl JobAccess {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
     use stead_model::TaskGroup;
     use stead_model::vault::Mount;
 
@@ -207,7 +207,7 @@ mod tests {
         access.policies.insert("hidden".to_owned(), None);
         let bound = json!({ "nomad_task": "t0" });
         let role = json!({ "role_type": "jwt", "token_policies": ["a"], "bound_claims": bound });
-        access.roles.insert("first".to_owned(), role);
+        access.roles.insert("first".to_owned(), crate::api::decode(role).unwrap());
         access
     }
 

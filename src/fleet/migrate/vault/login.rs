@@ -8,7 +8,8 @@ use stead_model::vault::{Block, IDENTITY};
 use stead_model::{Job, Task, glob};
 
 use super::rules::Rules;
-use crate::api::{self, text};
+use crate::api;
+use crate::source::vault::Role;
 
 /// The claims of the identity that Nomad gives a task for Vault.
 #[derive(Debug, Clone, Default)]
@@ -42,26 +43,24 @@ impl Claims {
     }
 
     /// Fails with the reason why `role` would reject the login.
-    pub(super) fn check(&self, role: &Value) -> Result<(), String> {
-        if role["role_type"] != "jwt" {
+    pub(super) fn check(&self, role: &Role) -> Result<(), String> {
+        if role.kind != "jwt" {
             return Err("it is not of type `jwt`".to_owned());
         }
-        let (subject, audiences) = (text(&role["bound_subject"]), &role["bound_audiences"]);
+        let (subject, audiences) = (role.bound_subject.as_str(), &role.bound_audiences);
         if !subject.is_empty() && self.get("sub") != Some(subject) {
             return Err("its `bound_subject` does not match".to_owned());
         }
-        let audiences = api::strings(audiences);
         let is_foreign = |own: &Vec<String>| !own.iter().any(|one| audiences.contains(one));
         if self.audience.as_ref().is_some_and(is_foreign) {
             return Err("its `bound_audiences` do not match".to_owned());
         }
-        for (name, bound) in role["bound_claims"].as_object().into_iter().flatten() {
+        for (name, bound) in &role.bound_claims {
             let Some(claim) = self.get(name) else {
                 return Err(format!("it binds the claim {name:?}, whose value is unknown"));
             };
             // Vault's only wildcard is `*`.
-            let is_glob =
-                |wanted: &str| role["bound_claims_type"] == "glob" && !wanted.contains('?');
+            let is_glob = |wanted: &str| role.bound_claims_type == "glob" && !wanted.contains('?');
             let matches =
                 |wanted: &str| wanted == claim || (is_glob(wanted) && glob::matches(wanted, claim));
             if !api::items(bound).iter().chain([bound]).filter_map(Value::as_str).any(matches) {
@@ -73,11 +72,9 @@ impl Claims {
 
     /// Returns the values of the templates in policies, after a login with `role` at the auth
     /// method with `accessor`.
-    pub(super) fn template_values(&self, role: &Value, accessor: &str) -> BTreeMap<String, String> {
-        let mappings = role["claim_mappings"].as_object().into_iter().flatten();
-        let fields =
-            mappings.map(|(claim, key)| (format!("metadata.{}", text(key)), claim.as_str()));
-        let fields = fields.chain([("name".to_owned(), text(&role["user_claim"]))]);
+    pub(super) fn template_values(&self, role: &Role, accessor: &str) -> BTreeMap<String, String> {
+        let fields = role.claim_mappings.iter().map(|(it, key)| (format!("metadata.{key}"), it));
+        let fields = fields.chain([("name".to_owned(), &role.user_claim)]);
         let values = fields.filter_map(|(field, claim)| {
             let name = format!("identity.entity.aliases.{accessor}.{field}");
             Some((name, self.get(claim)?.to_owned()))
@@ -87,10 +84,9 @@ impl Claims {
 }
 
 /// Returns the names of the policies that a login with `role` gets.
-pub(super) fn policies_of(role: &Value) -> Vec<String> {
-    let mut names =
-        [api::strings(&role["token_policies"]), api::strings(&role["policies"])].concat();
-    names.extend((role["token_no_default_policy"] != true).then(|| "default".to_owned()));
+pub(super) fn policies_of(role: &Role) -> Vec<String> {
+    let mut names = [&role.token_policies[..], &role.policies].concat();
+    names.extend((!role.token_no_default_policy).then(|| "default".to_owned()));
     names.sort();
     names.dedup();
     names
@@ -141,7 +137,7 @@ mod tests {
         let admits = |kind: &str, bound: Value| {
             let role =
                 json!({ "role_type": "jwt", "bound_claims_type": kind, "bound_claims": bound });
-            claims("films").check(&role).is_ok()
+            claims("films").check(&api::decode(role).unwrap()).is_ok()
         };
         assert!(admits(
             "glob",
@@ -156,7 +152,7 @@ mod tests {
 
     #[test]
     fn templates_expand_only_to_literal_text() {
-        let role = json!({ "claim_mappings": { "nomad_job_id": "job" } });
+        let role = api::decode(json!({ "claim_mappings": { "nomad_job_id": "job" } })).unwrap();
         let expanded = |id: &str, capability: &str| {
             let policy = Rules::parse(&format!(
                 "path \"kv/{{{{identity.entity.aliases.x.metadata.job}}}}/*\" {{ capabilities = \

@@ -10,18 +10,20 @@ mod translate;
 use std::collections::BTreeSet;
 
 use serde::Deserialize as _;
-use serde_json::{Value, json};
+use serde_json::json;
+use stead_api_client::v1;
 use stead_model::Job;
-use stead_model::acl::JobAcl;
 use stead_model::vault::{Block, Grant, StoreConfig, acl_name};
 
 use self::grants::{Access, JobAccess};
 use self::rules::Rules;
 use self::translate::Translation;
-use crate::api::{self, ApiError, Reader, items, segment, text};
+use crate::api::{self, Reader, Result};
 use crate::ledger::Ledger;
 use crate::nomad::{self, copy_policy, qualified};
-use crate::plan::{self, Conflicts, Current, Object, Plan, Write};
+use crate::plan::{self, Conflicts, Current, Object, Plan};
+use crate::source::nomad::{Policy, Stub};
+use crate::source::vault::{self as source, Mounts};
 
 const POLICY: &str = "ACL policy";
 const ROLE: &str = "ACL role";
@@ -38,19 +40,23 @@ pub struct Options<'a> {
     pub grants_all_jobs: bool,
 }
 
+/// The access that Vault gives to the imported jobs, and stead's existing policies.
+#[derive(Clone, Copy)]
+struct Import<'a> {
+    stead: Reader<'a>,
+    access: &'a Access,
+    jobs: &'a [(Job, JobAccess)],
+    existing: &'a [Policy],
+}
+
 /// Compares Vault with stead.
-pub async fn plan(
-    vault: Reader<'_>,
-    stead: Reader<'_>,
-    options: Options<'_>,
-) -> Result<Plan, ApiError> {
+pub async fn plan(vault: Reader<'_>, stead: Reader<'_>, options: Options<'_>) -> Result<Plan> {
     let mut plan = Plan::new(stead, "vault", options.conflicts).await?;
     // Unlike `sys/mounts`, this route serves every token, with the mounts that it can use.
-    let mounts = vault.get("/v1/sys/internal/ui/mounts").await?;
-    let all = plan.listed("mount", vault.get("/v1/sys/mounts").await)?;
-    let engines = if all["data"].is_object() { &all["data"] } else { &mounts["data"]["secret"] };
-    let stores = secrets::plan(vault, stead, engines, &mut plan).await?;
-    let existing = match api::reached(stead.list("/v1/acl/policies").await)? {
+    let mounts = vault.get(source::usable_mounts()).await?.data;
+    let all = plan.listed("mount", vault.get(source::engines()).await)?.data;
+    let stores = secrets::plan(vault, stead, all.unwrap_or(mounts.secret), &mut plan).await?;
+    let existing = match api::reached(stead.list::<Policy>(v1::policies().read_as()).await)? {
         Err(error) if error.is_acl_disabled() => {
             let note = "stead has ACLs disabled, so policies and grants are not copied, and every \
                         job with a `vault` block can read every secret";
@@ -62,7 +68,7 @@ pub async fn plan(
     let mut access = Access { stores, ..Access::default() };
     read_policies(vault, &mut access, &mut plan).await?;
     let path = options.auth_path.trim_matches('/');
-    read_roles(vault, &mounts["data"]["auth"], path, &mut access, &mut plan).await?;
+    read_roles(vault, &mounts.auth, path, &mut access, &mut plan).await?;
 
     // A translation lacks the rules about the mounts and secrets that were not seen.
     plan.protection = plan.has_gaps().then_some(
@@ -79,28 +85,24 @@ pub async fn plan(
             }
         }
     }
-    add_policies(stead, &access, &jobs, &mut plan).await?;
-    add_roles(stead, &access, &jobs, &existing, &mut plan).await?;
-    add_grants(stead, &jobs, &existing, &mut plan).await?;
+    let import = Import { stead, access: &access, jobs: &jobs, existing: &existing };
+    add_policies(import, &mut plan).await?;
+    add_roles(import, &mut plan).await?;
+    add_grants(import, &mut plan).await?;
     Ok(plan)
 }
 
-async fn read_policies(
-    vault: Reader<'_>,
-    access: &mut Access,
-    plan: &mut Plan,
-) -> Result<(), ApiError> {
-    let names = secrets::list(vault, "sys/policies/acl").await;
+async fn read_policies(vault: Reader<'_>, access: &mut Access, plan: &mut Plan) -> Result<()> {
+    let names = source::list(vault, "sys/policies/acl").await;
     access.has_all_policies = names.is_ok();
     for name in plan.listed(POLICY, names)? {
         if name == "root" {
             access.policies.insert(name, None);
             continue;
         }
-        let read = vault.get(&format!("/v1/sys/policies/acl/{}", segment(&name))).await;
-        let parsed = api::reached(read)?
+        let parsed = api::reached(vault.get(source::policy(&name)).await)?
             .map_err(|error| error.to_string())
-            .and_then(|found| Rules::parse(text(&found["data"]["policy"])));
+            .and_then(|found| Rules::parse(&found.data.policy));
         let mut rules = parsed.map_err(|reason| plan.fail(POLICY, acl_name(&name), reason)).ok();
         if let Some(rules) = &mut rules {
             let stores = &access.stores;
@@ -116,26 +118,24 @@ async fn read_policies(
 
 async fn read_roles(
     vault: Reader<'_>,
-    methods: &Value,
+    methods: &Mounts,
     path: &str,
     access: &mut Access,
     plan: &mut Plan,
-) -> Result<(), ApiError> {
-    let Some(method) = methods.get(format!("{path}/")) else {
+) -> Result<()> {
+    let Some(method) = methods.get(&format!("{path}/")) else {
         plan.notes.push(format!(
             "no auth method was found at {path:?}, so no roles are copied; if Nomad's tasks log in \
              at another path, pass it in -auth-path"
         ));
         return Ok(());
     };
-    text(&method["accessor"]).clone_into(&mut access.accessor);
-    let config = vault.get(&format!("/v1/auth/{}/config", api::path(path))).await;
-    text(&plan.listed(ROLE, config)?["data"]["default_role"]).clone_into(&mut access.default_role);
-    let folder = format!("auth/{path}/role");
-    for name in plan.listed(ROLE, secrets::list(vault, &folder).await)? {
-        let read = vault.get(&format!("/v1/{}/{}", api::path(&folder), segment(&name))).await;
-        match api::reached(read)? {
-            Ok(role) => drop(access.roles.insert(name, role["data"].clone())),
+    access.accessor.clone_from(&method.accessor);
+    let config = plan.listed(ROLE, vault.get(source::auth_config(path)).await)?;
+    access.default_role = config.data.default_role;
+    for name in plan.listed(ROLE, source::list(vault, &format!("auth/{path}/role")).await)? {
+        match api::reached(vault.get(source::role(path, &name)).await)? {
+            Ok(role) => drop(access.roles.insert(name, role.data)),
             Err(error) => plan.fail(ROLE, acl_name(&name), error.to_string()),
         }
     }
@@ -144,22 +144,14 @@ async fn read_roles(
 
 /// Returns stead's jobs that have a `vault` block, each as it was imported. A later version may
 /// name other roles and policies, and submitting a job must never grant anything.
-async fn read_jobs(
-    stead: Reader<'_>,
-    options: Options<'_>,
-    plan: &mut Plan,
-) -> Result<Vec<Job>, ApiError> {
+async fn read_jobs(stead: Reader<'_>, options: Options<'_>, plan: &mut Plan) -> Result<Vec<Job>> {
     let (ledger, mut jobs) = (Ledger::load(stead, nomad::SOURCE).await?, Vec::new());
     let uses_vault = |job: &Job| {
         job.task_groups.iter().flat_map(|group| &group.tasks).any(|task| Block::of(task).is_some())
     };
-    let mut stubs = stead.list("/v1/jobs?namespace=*").await?;
-    stubs.retain(|stub| text(&stub["ParentID"]).is_empty());
-    for stub in &stubs {
-        let (namespace, id) = (text(&stub["Namespace"]), text(&stub["ID"]));
-        let target = format!("/v1/job/{}/versions?namespace={}", segment(id), segment(namespace));
-        let (history, name) = (stead.get(&target).await?, qualified(namespace, id));
-        let versions = items(&history["Versions"]).iter();
+    for Stub { namespace, id, .. } in &stead.jobs().await? {
+        let history = stead.get(v1::job_versions(id).namespace(namespace)).await?;
+        let (versions, name) = (history.versions.iter(), qualified(namespace, id));
         let versions: Vec<Job> = versions.filter_map(|job| Job::deserialize(job).ok()).collect();
         let last =
             if options.grants_all_jobs { Some(u64::MAX) } else { ledger.get(nomad::JOB, &name) };
@@ -181,11 +173,9 @@ async fn read_jobs(
 }
 
 async fn add_policies(
-    stead: Reader<'_>,
-    access: &Access,
-    jobs: &[(Job, JobAccess)],
+    Import { stead, access, jobs, .. }: Import<'_>,
     plan: &mut Plan,
-) -> Result<(), ApiError> {
+) -> Result<()> {
     let mut policies = Vec::new();
     for (name, translation) in &access.shared {
         policies.push((acl_name(name), format!("Vault's policy {name}"), translation, None));
@@ -214,15 +204,10 @@ async fn add_policies(
     Ok(())
 }
 
-async fn add_roles(
-    stead: Reader<'_>,
-    access: &Access,
-    jobs: &[(Job, JobAccess)],
-    existing: &[Value],
-    plan: &mut Plan,
-) -> Result<(), ApiError> {
-    let attached = existing.iter().filter(|policy| policy["JobACL"].is_object());
-    let attached: BTreeSet<&str> = attached.map(|policy| text(&policy["Name"])).collect();
+async fn add_roles(import: Import<'_>, plan: &mut Plan) -> Result<()> {
+    let Import { stead, access, jobs, existing } = import;
+    let attached = existing.iter().filter(|policy| policy.job_acl.is_some());
+    let attached: BTreeSet<&str> = attached.map(|policy| policy.name.as_str()).collect();
     for (name, role) in &access.roles {
         let mut policies = login::policies_of(role);
         // A role that lacked one of its policies could lack a `deny`.
@@ -234,8 +219,7 @@ async fn add_roles(
             continue;
         }
         policies.retain(|policy| access.shared.contains_key(policy));
-        let current = stead.get(&format!("/v1/acl/role/name/{}", acl_name(name))).await?;
-        let mut links = plan::linked_policies(&current);
+        let mut links = plan::linked_policies(&stead.get(v1::role_by_name(&acl_name(name))).await?);
         links.retain(|link| attached.contains(link.as_str()));
         links.extend(policies.iter().map(String::as_str).map(acl_name));
         let own = jobs.iter().flat_map(|(_, found)| &found.policies);
@@ -247,57 +231,47 @@ async fn add_roles(
         }
     }
     if !access.default_role.is_empty() {
-        let current = stead.get("/v1/vault/config").await?;
-        let current = Some(text(&current["DefaultRole"])).filter(|role| !role.is_empty());
+        let current = stead.get(v1::vault_config()).await?;
         let config = StoreConfig { default_role: access.default_role.clone() };
-        let object = Object {
-            current: current.map(|role| Current::without_index(role == config.default_role)),
-            writes: vec![Write::json("/v1/vault/config".to_owned(), &json!(config))],
-            ..Object::default()
-        };
+        let current =
+            (!current.default_role.is_empty()).then(|| Current::without_index(current == config));
+        let object = Object::new(current, &v1::set_vault_config().body(&config));
         plan.add("default role", config.default_role, Ok(Some(object)));
     }
     Ok(())
 }
 
 async fn add_grants(
-    stead: Reader<'_>,
-    jobs: &[(Job, JobAccess)],
-    policies: &[Value],
+    Import { stead, jobs, existing, .. }: Import<'_>,
     plan: &mut Plan,
-) -> Result<(), ApiError> {
-    let existing = Vec::<Grant>::deserialize(&stead.get("/v1/vault/grants").await?);
-    let existing = existing.unwrap_or_default();
+) -> Result<()> {
+    let all: Vec<Grant> = stead.get(v1::vault_grants().read_as()).await?;
     for (job, found) in jobs {
-        let (namespace, id) = (segment(&job.namespace), segment(&job.id));
+        let grants = v1::vault_grants().namespace(&job.namespace).with("job", &job.id);
         let name = |policy: &str| format!("{policy} to {}", qualified(&job.namespace, &job.id));
-        let target = |policy: &str| {
-            format!("/v1/vault/grants?namespace={namespace}&job={id}&policy={}", segment(policy))
-        };
+        let grant = |policy: &str| grants.clone().with("policy", policy);
         let is_own = |grant: &&Grant| grant.namespace == job.namespace && grant.job_id == job.id;
         let granted: BTreeSet<&str> =
-            existing.iter().filter(is_own).map(|grant| grant.policy.as_str()).collect();
+            all.iter().filter(is_own).map(|grant| grant.policy.as_str()).collect();
         for policy in &found.grants {
             let current = granted.contains(policy.as_str()).then(|| Current::without_index(true));
             if current.is_none() && !plan.copies(POLICY, policy) {
                 plan.fail(GRANT, name(policy), "the policy differs from Vault's".to_owned());
                 continue;
             }
-            let writes = vec![Write { target: target(policy), body: Vec::new() }];
             // Without the policy, the route would grant the policies of a role with its name.
-            let prerequisite = Some(format!("/v1/acl/policy/{policy}"));
-            let object = Object { current, writes, prerequisite, ..Object::default() };
+            let prerequisite = Some(v1::policy(policy).path);
+            let object = Object { prerequisite, ..Object::new(current, &grant(policy)) };
             plan.add(GRANT, name(policy), Ok(Some(object)));
         }
         for policy in granted.into_iter().filter(|policy| !found.grants.contains(*policy)) {
-            plan.revoke(GRANT, name(policy), target(policy));
+            plan.revoke(GRANT, name(policy), grant(policy).target());
         }
-        for policy in policies {
-            let task = JobAcl::deserialize(&policy["JobACL"]).unwrap_or_default();
-            let name = text(&policy["Name"]);
-            let is_wanted = found.policies.iter().any(|own| own.name == name);
+        for policy in existing {
+            let Policy { name, job_acl: Some(task), .. } = policy else { continue };
+            let is_wanted = found.policies.iter().any(|own| own.name == *name);
             if task.namespace == job.namespace && task.job_id == job.id && !is_wanted {
-                plan.revoke(POLICY, name.to_owned(), format!("/v1/acl/policy/{}", segment(name)));
+                plan.revoke(POLICY, name.clone(), v1::delete_policy(name).path);
             }
         }
     }

@@ -1,12 +1,12 @@
 //! Plans the import of Vault's mounts and KV secrets.
 
-use serde::Deserialize as _;
-use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::vault::{KvSecret, Mount, clean_path};
 
 use super::translate::Store;
-use crate::api::{self, ApiError, Reader, text};
+use crate::api::{self, ApiError, Reader, Result};
 use crate::plan::{Current, Object, Plan, Write};
+use crate::source::vault::{Mounts, Secret, list, read};
 
 const SECRET: &str = "secret";
 /// Types of the mounts that every Vault has.
@@ -17,25 +17,21 @@ pub(crate) const BUILT_IN_ENGINES: [&str; 4] =
 pub(super) async fn plan(
     vault: Reader<'_>,
     stead: Reader<'_>,
-    mounts: &Value,
+    mounts: Mounts,
     plan: &mut Plan,
-) -> Result<Vec<Store>, ApiError> {
-    let existing = Vec::<Mount>::deserialize(&stead.get("/v1/vault/mounts").await?);
-    let (existing, mut stores) = (existing.unwrap_or_default(), Vec::new());
-    for (path, entry) in mounts.as_object().into_iter().flatten() {
-        let engine = text(&entry["type"]).to_owned();
+) -> Result<Vec<Store>> {
+    let existing: Vec<Mount> = stead.get(v1::vault_mounts().read_as()).await?;
+    let mut stores = Vec::new();
+    for (path, entry) in mounts {
+        let engine = entry.engine;
         if BUILT_IN_ENGINES.contains(&engine.trim_start_matches("ns_")) {
             continue;
         }
-        let version = if entry["options"]["version"] == "2" { 2 } else { 1 };
+        let version = if entry.options.version == "2" { 2 } else { 1 };
         let mount = Mount { path: path.trim_matches('/').to_owned(), engine, version };
         let current = existing.iter().find(|current| current.path == mount.path);
-        let target = format!("/v1/vault/mount/{}", api::path(&mount.path));
-        let object = Object {
-            current: current.map(|current| Current::without_index(*current == mount)),
-            writes: vec![Write::json(target, &json!(mount))],
-            ..Object::default()
-        };
+        let current = current.map(|current| Current::without_index(*current == mount));
+        let object = Object::new(current, &v1::put_vault_mount(&mount.path).body(&mount));
         plan.add("mount", mount.path.clone(), Ok(Some(object)));
         if mount.is_kv() {
             stores.push(Store { mount, secrets: Vec::new() });
@@ -60,18 +56,8 @@ pub(super) async fn plan(
     Ok(stores)
 }
 
-/// Returns the names in a folder of Vault's API.
-pub(crate) async fn list(vault: Reader<'_>, folder: &str) -> Result<Vec<String>, ApiError> {
-    let found = vault.get(&format!("/v1/{}?list=true", api::path(folder))).await?;
-    Ok(api::strings(&found["data"]["keys"]))
-}
-
 /// Returns the sorted paths of the secrets below `root`.
-pub(crate) async fn walk(
-    vault: Reader<'_>,
-    root: &str,
-    plan: &mut Plan,
-) -> Result<Vec<String>, ApiError> {
+pub(crate) async fn walk(vault: Reader<'_>, root: &str, plan: &mut Plan) -> Result<Vec<String>> {
     /// Bounds the depth of the folders.
     const MAX_PATH_BYTES: usize = 1024;
     let (mut paths, mut folders, mut seen) = (Vec::new(), vec![String::new()], 0);
@@ -104,29 +90,26 @@ async fn secret(
     stead: Reader<'_>,
     store: &Store,
     path: &str,
-) -> Result<Option<Object>, ApiError> {
+) -> Result<Option<Object>> {
     let name = format!("{}/{path}", store.mount.path);
     if clean_path(&name).map_err(ApiError::Invalid)? != name {
         return Err(ApiError::Invalid("its path has an empty segment".to_owned()));
     }
-    let found = vault.get(&format!("/v1/{}", api::path(&(store.read_root() + path)))).await?;
-    let (values, metadata) = match store.mount.version {
-        2 => (&found["data"]["data"], &found["data"]["metadata"]),
-        _ => (&found["data"], &Value::Null),
+    let path = store.read_root() + path;
+    let Secret { data, metadata } = match store.mount.version {
+        2 => read(vault, &path).await?,
+        _ => Secret { data: read(vault, &path).await?, ..Secret::default() },
     };
-    let Some(data) = values.as_object().cloned() else { return Ok(None) };
-    let secret = KvSecret {
-        data,
-        version: metadata["version"].as_u64().unwrap_or_default(),
-        custom_metadata: Option::deserialize(&metadata["custom_metadata"]).unwrap_or_default(),
-    };
-    let target = format!("/v1/vault/secret/{}", api::path(&name));
+    let Some(data) = data else { return Ok(None) };
+    let secret =
+        KvSecret { data, version: metadata.number, custom_metadata: metadata.custom_metadata };
+    let target = v1::secret(&name).path;
     let (current, index) = stead.get_indexed(&target).await?;
-    let current = KvSecret::deserialize(&current).ok().map(|current| {
+    let current = serde_json::from_value::<KvSecret>(current).ok().map(|current| {
         let has_metadata =
             secret.custom_metadata.is_none() || secret.custom_metadata == current.custom_metadata;
         Current { index, is_equal: current.data == secret.data && has_metadata }
     });
-    let writes = vec![Write::json(target.clone(), &json!(secret))];
+    let writes = vec![Write::of(&v1::put_secret(&name).body(&secret))];
     Ok(Some(Object { current, writes, guard: Some(target), ..Object::default() }))
 }

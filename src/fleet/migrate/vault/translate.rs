@@ -14,9 +14,9 @@ use stead_model::VariableKey;
 use stead_model::acl::rules::{NamespaceRule, PathRule, VariableCapability, VariablesRule};
 use stead_model::acl::{self, Acl, AclPolicy, Permission};
 use stead_model::vault::{Mount, SECRET_PREFIX};
+use stead_traefik::hcl_string;
 
 use super::rules::{Capabilities, Rules, below, plus_segments, priority, split_glob};
-use crate::check::hcl_string;
 
 /// A KV mount, with the paths of its secrets below it.
 #[derive(Debug, Clone)]

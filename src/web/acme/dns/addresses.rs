@@ -3,9 +3,12 @@
 use std::net::IpAddr;
 
 use hickory_proto::rr::{RData, Record};
-use stead_routes::acme_settings::{AcmeSettings, Provider, Zone};
+use stead_routes::acme_settings::{AcmeSettings, Api, Provider, Zone};
 
-use super::{Resolver, hint, http_addresses, lookup, rfc2136, script};
+use super::http_addresses::{
+    Records, read_cloudflare, read_hetzner, write_cloudflare, write_hetzner,
+};
+use super::{Resolver, hint, lookup, rfc2136, script};
 use crate::client;
 
 pub(super) const IS_ALIAS: &str = "the name has a CNAME record, so use its target";
@@ -55,14 +58,10 @@ impl AddressRecords {
 
     /// Returns the values that the provider has. Fails for an alias.
     pub async fn read(&self) -> Result<Vec<IpAddr>, String> {
-        let (zone, name) = (self.zone.name.as_str(), self.name.as_str());
+        let name = self.name.as_str();
         let result = match &self.zone.provider {
-            Provider::Cloudflare(api) => {
-                http_addresses::read_cloudflare(&self.http().await?, api, zone, name).await
-            }
-            Provider::Hetzner(api) => {
-                http_addresses::read_hetzner(&self.http().await?, api, zone, name).await
-            }
+            Provider::Cloudflare(api) => read_cloudflare(self.at(api).await?).await,
+            Provider::Hetzner(api) => read_hetzner(self.at(api).await?).await,
             Provider::Rfc2136(tsig) => {
                 rfc2136::address_records(tsig, name).await.and_then(|all| values(&all))
             }
@@ -78,20 +77,17 @@ impl AddressRecords {
     pub async fn replace(&self, change: &Replacement) -> Result<(), String> {
         let (zone, name) = (self.zone.name.as_str(), self.name.as_str());
         let result = match &self.zone.provider {
-            Provider::Cloudflare(api) => {
-                http_addresses::write_cloudflare(&self.http().await?, api, zone, name, change).await
-            }
-            Provider::Hetzner(api) => {
-                http_addresses::write_hetzner(&self.http().await?, api, zone, name, change).await
-            }
+            Provider::Cloudflare(api) => write_cloudflare(self.at(api).await?, change).await,
+            Provider::Hetzner(api) => write_hetzner(self.at(api).await?, change).await,
             Provider::Rfc2136(tsig) => rfc2136::replace(tsig, zone, name, change).await,
             Provider::Script(command) => script::replace(command, zone, name, change).await,
         };
         result.map_err(|cause| self.failure("change", &cause))
     }
 
-    async fn http(&self) -> Result<reqwest::Client, String> {
-        client::provider_client(&self.settings).await
+    async fn at<'a>(&'a self, api: &'a Api) -> Result<Records<'a>, String> {
+        let http = client::provider_client(&self.settings).await?;
+        Ok(Records { http, api, zone: &self.zone.name, name: &self.name })
     }
 
     fn failure(&self, verb: &str, cause: &str) -> String {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
+use stead_api::decode::from_value;
 use stead_routes::acme_settings::Api;
 
 use super::{Change, TTL, Txt, zone_candidates};
@@ -12,6 +13,25 @@ use crate::client;
 
 const ACTION_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_ACTION_POLLS: usize = 240;
+
+stead_api_client::views! { "snake_case"
+    struct Listing { result: Option<Vec<Record>>, rrsets: Option<Vec<Record>>, rrset: Record }
+    /// A zone or record of Cloudflare, or a record set of Hetzner, whose `records` are sent back.
+    struct Record {
+        id: Option<String>, name: String, kind as "type": String, content: String, proxied: bool,
+        ttl: Option<u32>, records: Vec<Value>,
+    }
+    struct Outcome { success: Option<bool> }
+    struct Started { action: Action }
+    struct Action { id: u64, status: String, error: Cause }
+    struct Rejection { error: Cause, errors: Vec<Cause> }
+    struct Cause { message: Option<String> }
+}
+
+/// Reads a response. One of another shape gives the zero value.
+fn view<T: serde::de::DeserializeOwned + Default>(json: Value) -> T {
+    from_value(json).unwrap_or_default()
+}
 
 pub(super) async fn cloudflare(
     http: &reqwest::Client,
@@ -21,15 +41,10 @@ pub(super) async fn cloudflare(
 ) -> Result<(), String> {
     let api = Client::new(http, api).await?;
     let records = api.cloudflare_records(&txt.zone.name).await?;
-    let listed =
-        api.call(Method::GET, &format!("{records}?type=TXT&name={}", txt.record), None).await?;
-    let existing = listed["result"].as_array().and_then(|records| {
-        let content = |record: &&Value| {
-            record["content"].as_str().map(|it| it.trim_matches('"')) == Some(txt.value)
-        };
-        records.iter().find(content)?["id"].as_str()
-    });
-    match (change, existing) {
+    let listed = api.list(&format!("{records}?type=TXT&name={}", txt.record)).await?;
+    let existing =
+        listed.into_iter().flatten().find(|it| it.content.trim_matches('"') == txt.value);
+    match (change, existing.and_then(|it| it.id)) {
         (Change::Add, None) => {
             let body =
                 json!({"type": "TXT", "name": txt.record, "content": quoted(txt), "ttl": TTL});
@@ -53,9 +68,8 @@ pub(super) async fn hetzner(
     let name = txt.record.strip_suffix(zone).and_then(|name| name.strip_suffix('.'));
     let mut body = json!({"records": [{"value": quoted(txt)}]});
     let set = format!("zones/{zone}/rrsets/{}/TXT", name.unwrap_or("@"));
-    let existing = api.find(&set).await?;
-    let records = existing.as_ref().and_then(|it| it["rrset"]["records"].as_array());
-    let is_present = records.is_some_and(|all| all.iter().any(|it| it["value"] == quoted(txt)));
+    let existing = api.find(&set).await?.map(|it| view::<Listing>(it).rrset.records);
+    let is_present = existing.iter().flatten().any(|it| it["value"] == quoted(txt));
     // Hetzner rejects a value that the set has, and a CA can repeat the value of a failed order.
     if is_present == (change == Change::Add) {
         return Ok(());
@@ -95,8 +109,8 @@ impl<'a> Client<'a> {
     /// Returns the path of the records of the zone that contains `label`.
     pub(super) async fn cloudflare_records(&self, label: &str) -> Result<String, String> {
         for zone in zone_candidates(label) {
-            let zones = self.call(Method::GET, &format!("zones?name={zone}"), None).await?;
-            if let Some(id) = zones["result"][0]["id"].as_str() {
+            let zones = self.list(&format!("zones?name={zone}")).await?;
+            if let Some(id) = zones.and_then(|all| all.into_iter().next()?.id) {
                 return Ok(format!("zones/{id}/dns_records"));
             }
         }
@@ -117,17 +131,23 @@ impl<'a> Client<'a> {
         Err(no_zone(label))
     }
 
+    /// Returns the zones, records or record sets at `path`, or `None` if the response has no list.
+    pub(super) async fn list(&self, path: &str) -> Result<Option<Vec<Record>>, String> {
+        let Listing { result, rrsets, .. } = view(self.call(Method::GET, path, None).await?);
+        Ok(result.or(rrsets))
+    }
+
     /// Starts an action, and waits for its end.
     pub(super) async fn hetzner_action(&self, path: &str, body: Value) -> Result<(), String> {
-        let mut action = self.call(Method::POST, path, Some(body)).await?["action"].take();
+        let mut response = self.call(Method::POST, path, Some(body)).await?;
         for _ in 0..MAX_ACTION_POLLS {
-            match action["status"].as_str() {
-                Some("success") => return Ok(()),
-                Some("running") => tokio::time::sleep(ACTION_POLL_INTERVAL).await,
-                _ => return Err(format!("the change failed: {}", self.message(&action))),
+            let Action { id, status, error } = view::<Started>(response).action;
+            match status.as_str() {
+                "success" => return Ok(()),
+                "running" => tokio::time::sleep(ACTION_POLL_INTERVAL).await,
+                _ => return Err(format!("the change failed: {}", self.message(error.message))),
             }
-            let path = format!("actions/{}", action["id"].as_u64().unwrap_or_default());
-            action = self.call(Method::GET, &path, None).await?["action"].take();
+            response = self.call(Method::GET, &format!("actions/{id}"), None).await?;
         }
         Err("the change did not complete in time".to_owned())
     }
@@ -164,16 +184,17 @@ impl<'a> Client<'a> {
     }
 
     fn success(&self, status: StatusCode, body: Value) -> Result<Value, String> {
-        if status.is_success() && body.is_object() && body["success"] != false {
+        let Outcome { success } = view(body.clone());
+        if status.is_success() && body.is_object() && success != Some(false) {
             return Ok(body);
         }
-        Err(format!("the API responded with {status}: {}", self.message(&body)))
+        let Rejection { error, errors } = view(body);
+        let message = error.message.or_else(|| errors.into_iter().next()?.message);
+        Err(format!("the API responded with {status}: {}", self.message(message)))
     }
 
     /// Returns the error message in a response of either API, without the token.
-    fn message(&self, body: &Value) -> String {
-        let message = body["error"]["message"].as_str();
-        let message = message.or_else(|| body["errors"][0]["message"].as_str());
-        message.unwrap_or("no reason given").replace(&self.token, "<redacted>")
+    fn message(&self, message: Option<String>) -> String {
+        message.unwrap_or_else(|| "no reason given".to_owned()).replace(&self.token, "<redacted>")
     }
 }

@@ -9,6 +9,7 @@ use stead_state::State;
 use stead_view::{AutoscalerEvent, AutoscalerPolicy};
 use tokio::sync::watch;
 
+use super::nodes::Scope;
 use super::{groups, history, sources};
 use crate::decision::{self, Samples};
 use crate::feature::policies::Key;
@@ -82,6 +83,7 @@ impl Worker<'_> {
 
     async fn step(&mut self) -> Result<Outcome, String> {
         let (policy, store) = (self.policy, self.store);
+        let scope = |target| Scope { store, policy, target };
         // Only an evaluation that runs the checks continues the series.
         let mut samples = std::mem::take(&mut self.samples);
         if let Some(reason) = policy.pause(now()) {
@@ -91,7 +93,7 @@ impl Worker<'_> {
         let state = store.0.state();
         let status = match &policy.target {
             Target::Group(group) => groups::status(&self.autoscaler.cx, store, &state, group)?,
-            Target::Nodes(nodes) => self.autoscaler.nodes.status(store, policy, nodes).await?,
+            Target::Nodes(nodes) => self.autoscaler.nodes.status(scope(nodes)).await?,
         };
         self.report.count = Some(status.count);
         if let Some(reason) = status.busy {
@@ -107,7 +109,7 @@ impl Worker<'_> {
             if let Target::Nodes(nodes) = &policy.target
                 && !policy.is_dry_run
             {
-                self.autoscaler.nodes.remove_dead(store, policy, nodes).await?;
+                self.autoscaler.nodes.remove_dead(scope(nodes)).await?;
             }
             let has_failed = decision.has_failed;
             return if has_failed { Err(reason) } else { Ok((AutoscalerPolicy::STEADY, reason)) };
@@ -146,13 +148,14 @@ impl Worker<'_> {
         earlier: &[AutoscalerEvent],
     ) -> Result<Outcome, String> {
         let (autoscaler, store, policy) = (self.autoscaler, self.store, self.policy);
+        let scope = |target| Scope { store, policy, target };
         let (from, to, reason) = (event.from, event.to, event.reason.clone());
         tracing::info!(policy = policy.name, from, to, reason, "scaling");
         self.publish((AutoscalerPolicy::SCALING, format!("scaling from {from} to {to}; {reason}")));
         history::write(store, self.key, &event, earlier).await.map_err(|error| error.text)?;
         let result = match &policy.target {
             Target::Group(group) => groups::scale(&autoscaler.cx, state, group, to, &reason).await,
-            Target::Nodes(nodes) => autoscaler.nodes.scale(store, policy, nodes, to).await,
+            Target::Nodes(nodes) => autoscaler.nodes.scale(scope(nodes), to).await,
         };
         (event.time, event.error) = (now(), result.err().unwrap_or_default());
         history::write(store, self.key, &event, earlier).await.map_err(|error| error.text)?;

@@ -1,4 +1,4 @@
-//! The leader's side: stores the settings and the nodes' announcements, and serves the catalog.
+//! The leader's side: stores the settings and the nodes' announcements, and serves the feed.
 
 pub(super) mod status;
 
@@ -74,7 +74,7 @@ fn bypass_ports(mesh: &Mesh, store: &Store) -> Vec<u16> {
 }
 
 /// Serves a node's blocking query.
-pub(super) async fn catalog(
+pub(super) async fn feed(
     mesh: &Mesh,
     request: FeatureRequest<'_>,
 ) -> NodeApiResult<FeatureResponse> {

@@ -19,7 +19,7 @@ pub(crate) const ON_TAILSCALE: &str = "it advertises its services on Tailscale";
 
 const PATH: &str = "mesh/announce";
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval at which an announcement is repeated until the catalog has it.
+/// Interval at which an announcement is repeated until the feed has it.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the reason why the configuration keeps the node out of the mesh, if it does.

@@ -1,7 +1,7 @@
-//! Keeps this node's tunnel equal to the leader's catalog, and rotates the node's key.
+//! Keeps this node's tunnel equal to the leader's feed, and rotates the node's key.
 //! `announcer` describes the node, and `report` explains its tunnel.
 //!
-//! Until a catalog arrives, and while the servers are unreachable, the stored one applies.
+//! Until a feed arrives, and while the servers are unreachable, the stored one applies.
 
 pub(super) mod announcer;
 pub(super) mod report;
@@ -36,7 +36,7 @@ pub(super) async fn run(mesh: &Mesh, client: &ClientEndpoint, requests: &mut Rep
     let (id, stored) = (client.node().id.clone(), NodeState::load(config).await);
     let state =
         if stored.node == id { stored } else { NodeState { node: id, ..NodeState::default() } };
-    let (catalogs, mut received) = watch::channel(Catalog::default());
+    let (feeds, mut received) = watch::channel(Catalog::default());
     let (pending, announcements) = watch::channel(None);
     let mut controller = Controller {
         mesh,
@@ -62,7 +62,7 @@ pub(super) async fn run(mesh: &Mesh, client: &ClientEndpoint, requests: &mut Rep
                         controller.receive(received.borrow_and_update().clone());
                         break;
                     }
-                    Ok(()) = node.changed(), if controller.state.catalog.needs_announcement => break,
+                    Ok(()) = node.changed(), if controller.state.feed.needs_announcement => break,
                     () = controller.tunnel.changed() => break,
                     () = tokio::time::sleep_until(wake), if delay.is_some() => break,
                     // The caller may have timed out.
@@ -73,16 +73,16 @@ pub(super) async fn run(mesh: &Mesh, client: &ClientEndpoint, requests: &mut Rep
     };
     tokio::select! {
         () = control => {}
-        () = follow_catalog(mesh, &catalogs) => {}
+        () = follow_feed(mesh, &feeds) => {}
         () = announcer::run(mesh, client, announcements) => {}
     }
 }
 
-async fn follow_catalog(mesh: &Mesh, catalogs: &watch::Sender<Catalog>) {
+async fn follow_feed(mesh: &Mesh, feeds: &watch::Sender<Catalog>) {
     let mut known = None;
-    while !catalogs.is_closed() {
+    while !feeds.is_closed() {
         let next = mesh.cx.next_catalog::<Catalog>("mesh/catalog", known.as_deref()).await;
-        catalogs.send_replace(next.value);
+        feeds.send_replace(next.value);
         known = Some(next.digest);
     }
 }
@@ -94,7 +94,7 @@ struct Controller<'a> {
     state: NodeState,
     /// The content of the file.
     saved: NodeState,
-    /// Arrival of the catalog. `None` while it is the stored one.
+    /// Arrival of the feed. `None` while it is the stored one.
     received_at: Option<Instant>,
     /// The announcement that the leader lacks.
     pending: watch::Sender<Option<Announcement>>,
@@ -106,10 +106,10 @@ struct Controller<'a> {
 }
 
 impl Controller<'_> {
-    fn receive(&mut self, catalog: Catalog) {
-        self.state.set_catalog(catalog);
+    fn receive(&mut self, feed: Catalog) {
+        self.state.set_feed(feed);
         self.received_at = Some(clock::monotonic());
-        if self.state.keys.confirm(&self.state.catalog) {
+        if self.state.keys.confirm(&self.state.feed) {
             tracing::info!("mesh: using a new key");
         }
     }
@@ -136,7 +136,7 @@ impl Controller<'_> {
         }
         self.announce();
         let observation = self.observation(status.as_ref());
-        let (faults, mut problems) = (observation.faults(), self.state.catalog.problems.clone());
+        let (faults, mut problems) = (observation.faults(), self.state.feed.problems.clone());
         self.faulty_since =
             (!faults.is_empty()).then(|| self.faulty_since.unwrap_or_else(clock::monotonic));
         let age = self.faulty_since.map(|since| since.elapsed());
@@ -151,12 +151,12 @@ impl Controller<'_> {
         retry.or_else(|| status.map(|_| REPAIR_INTERVAL))
     }
 
-    /// Records the endpoints of the sessions that are newer than the catalog.
+    /// Records the endpoints of the sessions that are newer than the feed.
     fn learn_endpoints(&mut self, status: &TunnelStatus) {
-        let Some(catalog_age) = self.received_at.map(|at| at.elapsed()) else { return };
-        for member in &self.state.catalog.members {
+        let Some(feed_age) = self.received_at.map(|at| at.elapsed()) else { return };
+        for member in &self.state.feed.members {
             let peer = status.peers.iter().find(|peer| peer.public_key == member.public_key);
-            let peer = peer.filter(|peer| peer.handshake_age.is_some_and(|age| age <= catalog_age));
+            let peer = peer.filter(|peer| peer.handshake_age.is_some_and(|age| age <= feed_age));
             if let Some(endpoint) = peer.and_then(|peer| peer.endpoint) {
                 self.state.learned.insert(member.id.clone(), endpoint);
             }
@@ -169,9 +169,9 @@ impl Controller<'_> {
         let (config, mut state) = (&self.mesh.config, self.state.clone());
         if self.is_announcing()
             && announcer::exclusion(config).is_none()
-            && state.keys.is_due(&state.catalog, config.mesh.key_rotation_secs, now())
+            && state.keys.is_due(&state.feed, config.mesh.key_rotation_secs, now())
         {
-            let (secret, generation) = (PrivateKey::generate()?, state.catalog.generation);
+            let (secret, generation) = (PrivateKey::generate()?, state.feed.generation);
             state.keys.begin(Key { secret, created_at: now(), generation });
         }
         if state != self.saved {
@@ -183,13 +183,13 @@ impl Controller<'_> {
     }
 
     fn is_announcing(&self) -> bool {
-        self.received_at.is_some() && self.state.catalog.needs_announcement
+        self.received_at.is_some() && self.state.feed.needs_announcement
     }
 
     fn announce(&self) {
         let describe = || announcer::describe(self.mesh, self.client, self.state.keys.newest());
         let wanted = self.is_announcing().then(describe);
-        let missing = wanted.filter(|wanted| Some(wanted) != self.state.catalog.recorded.as_ref());
+        let missing = wanted.filter(|wanted| Some(wanted) != self.state.feed.recorded.as_ref());
         if *self.pending.borrow() != missing {
             self.pending.send_replace(missing);
         }

@@ -34,7 +34,7 @@ pub(crate) struct Observation<'a> {
 impl Observation<'_> {
     fn peers(&self) -> impl Iterator<Item = (&Member, &PeerStatus)> {
         let observed = self.status.map_or(&[][..], |status| &status.peers);
-        self.state.catalog.members.iter().filter_map(move |member| {
+        self.state.feed.members.iter().filter_map(move |member| {
             Some((member, observed.iter().find(|peer| peer.public_key == member.public_key)?))
         })
     }
@@ -67,13 +67,13 @@ impl Observation<'_> {
         } else if self.status.is_some() {
             MeshNode::READY.clone_into(&mut report.status);
         }
-        let conflicts = self.state.catalog.problems.iter().cloned();
+        let conflicts = self.state.feed.problems.iter().cloned();
         report.problems = faults.into_iter().chain(conflicts).map(problem).collect();
         let Some((status, key)) = self.status.zip(self.state.keys.current()) else { return };
         (report.backend, report.mtu) = (status.backend.to_string(), status.mtu);
         report.public_key = key.secret.public_key().to_string();
         report.key_created_at = key.created_at.saturating_mul(1_000_000_000);
-        report.addresses = self.state.catalog.member(&self.state.node).map_or_else(Vec::new, owned);
+        report.addresses = self.state.feed.member(&self.state.node).map_or_else(Vec::new, owned);
         let peer = |(member, peer): (&Member, &PeerStatus)| {
             let age = peer.handshake_age.and_then(|age| i64::try_from(age.as_nanos()).ok());
             MeshPeer {

@@ -1,4 +1,4 @@
-//! The node's keys and its last catalog, in a file that only root can read.
+//! The node's keys and its last feed, in a file that only root can read.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +22,8 @@ pub(crate) struct NodeState {
     /// The node that the rest belongs to.
     pub node: NodeId,
     pub keys: Keys,
-    pub catalog: Catalog,
+    #[serde(rename = "catalog")]
+    pub feed: Catalog,
     /// The endpoint of the last session with each peer.
     pub learned: BTreeMap<NodeId, SocketAddr>,
 }
@@ -47,10 +48,10 @@ impl NodeState {
         blocking(move || write_atomic(&path, &bytes, 0o600)).await
     }
 
-    /// Replaces the catalog, and deletes the learned endpoints that it withdraws.
-    pub(super) fn set_catalog(&mut self, catalog: Catalog) {
-        let before = std::mem::replace(&mut self.catalog, catalog);
-        let now = &self.catalog;
+    /// Replaces the feed, and deletes the learned endpoints that it withdraws.
+    pub(super) fn set_feed(&mut self, feed: Catalog) {
+        let before = std::mem::replace(&mut self.feed, feed);
+        let now = &self.feed;
         self.learned.retain(|id, endpoint| {
             let lists = |it: &Catalog| it.member(id).map(|it| it.endpoints.contains(endpoint));
             lists(now).is_some_and(|is_listed| is_listed || lists(&before) == Some(false))
@@ -59,7 +60,7 @@ impl NodeState {
 
     /// Returns the desired state of the tunnel, or `None` if the node needs none.
     pub(crate) fn tunnel_config(&self, config: &Config) -> Option<TunnelConfig> {
-        let key = self.keys.current().filter(|_| self.catalog.members.len() > 1)?;
+        let key = self.keys.current().filter(|_| self.feed.members.len() > 1)?;
         let links = stead_network::host_links().unwrap_or_default();
         let host = Host {
             id: &self.node,
@@ -68,6 +69,6 @@ impl NodeState {
             servers: config.servers.as_ref()?,
             learned: &self.learned,
         };
-        plan::tunnel_config(host, &key.secret, &self.catalog)
+        plan::tunnel_config(host, &key.secret, &self.feed)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use stead_acme::{AddressRecords, Replacement};
-use stead_autoscaler::hetzner::{Api, FloatingIp};
+use stead_hetzner::{Api, FloatingIp};
 
 use super::plan::{Ownership, Peer};
 use super::record::Entry;

@@ -1,11 +1,11 @@
 //! Warnings about the tags that define ingress routes.
 
-use stead_migrate::traefik::{NO_TRAEFIK, Traefik, is_traefik};
 use stead_model::{Job, Service, TaskGroup};
 use stead_routes::extensions::ExtendedSettings;
 use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
 use stead_server::Server;
 use stead_state::State;
+use stead_traefik::{NO_TRAEFIK, Traefik, is_traefik};
 
 use crate::feature::feed::{may_route, preview};
 

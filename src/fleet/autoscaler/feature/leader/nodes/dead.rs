@@ -4,15 +4,12 @@
 
 use std::time::Duration;
 
-use stead_feature::Store;
 use stead_sys::clock;
 
 use super::journal::{self, Record};
-use super::{Nodes, data, parse};
+use super::{Nodes, Scope, data, facts, parse};
 use crate::hetzner::{Group, Target};
 use crate::nodes::{Candidate, Operation, Selector};
-use crate::policy::Policy;
-use crate::target::NodeTarget;
 
 /// The servers of a group.
 #[derive(Debug, Default)]
@@ -23,15 +20,13 @@ pub(super) struct Census {
 
 impl Nodes {
     /// Lists the servers of a policy, from the cache if that is recent.
-    pub(super) async fn census(
-        &self,
-        store: &Store,
-        policy: &Policy,
-        target: &NodeTarget,
-    ) -> Result<Census, String> {
-        let (_, access, group) = parse(store, target)?;
-        let servers = self.listing(store, &policy.name, &access, &group).await?;
-        let all = self.candidates(store, servers).await?;
+    pub(super) async fn census(&self, scope: Scope<'_>) -> Result<Census, String> {
+        let Scope { store, policy, target } = scope;
+        let (.., group) = parse(store, target)?;
+        let (servers, members) = (self.listing(scope).await?, self.members().await?);
+        let node = |name: &str| facts::of(&self.cx, store, &members, name);
+        let all: Vec<_> =
+            servers.into_iter().map(|it| Candidate { node: node(&it.name), server: it }).collect();
         for candidate in &all {
             if group.owns(&candidate.server) {
                 data::record(store, candidate).await?;
@@ -64,18 +59,14 @@ impl Nodes {
 
     /// Starts the deletion of the dead servers that have no data. Call it only while the group has
     /// enough servers: if no replacement can join, the fault is probably not in the dead ones.
-    pub(crate) async fn remove_dead(
-        &self,
-        store: &Store,
-        policy: &Policy,
-        target: &NodeTarget,
-    ) -> Result<(), String> {
+    pub(crate) async fn remove_dead(&self, scope: Scope<'_>) -> Result<(), String> {
+        let Scope { store, policy, target } = scope;
         if self.with_policy(&policy.name, |memory| memory.absent.is_empty()) {
             return Ok(());
         }
         let (parsed, _, group) = parse(store, target)?;
         let _deciding = self.deciding.lock().await;
-        let Census { live, dead } = self.census(store, policy, target).await?;
+        let Census { live, dead } = self.census(scope).await?;
         let is_short = i64::try_from(live.len()).is_ok_and(|count| count < policy.min);
         let is_unsettled = live.iter().any(|it| it.node.as_ref().is_some_and(|it| !it.is_ready));
         if is_short || is_unsettled || journal::activity(store, &group)?.is_some() {

@@ -17,7 +17,7 @@ use stead_state::State;
 use stead_view::{AutoscalerServer, RaftConfiguration};
 
 use super::{Nodes, data};
-use crate::hetzner::{Group, Server, Target};
+use crate::hetzner::{Group, Target};
 use crate::nodes::{Candidate, NodeFacts};
 
 impl Nodes {
@@ -26,19 +26,6 @@ impl Nodes {
         let call = self.cx.call_api(Method::GET, "operator/raft/configuration", Body::empty());
         let body = call.await.map_err(|error| error.text)?;
         read_json(body).await.map_err(|error| error.text)
-    }
-
-    pub(super) async fn candidates(
-        &self,
-        store: &Store,
-        servers: Vec<Server>,
-    ) -> Result<Vec<Candidate>, String> {
-        let members = self.members().await?;
-        let candidate = |server: Server| Candidate {
-            node: of(&self.cx, store, &members, &server.name),
-            server,
-        };
-        Ok(servers.into_iter().map(candidate).collect())
     }
 }
 

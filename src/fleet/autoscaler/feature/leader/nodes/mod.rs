@@ -50,6 +50,14 @@ pub(crate) struct Nodes {
     memory: Mutex<Memory>,
 }
 
+/// A policy with its target, during one evaluation.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope<'a> {
+    pub store: &'a Store,
+    pub policy: &'a Policy,
+    pub target: &'a NodeTarget,
+}
+
 /// The state that a new leader can do without.
 #[derive(Debug, Default)]
 struct Memory {
@@ -135,17 +143,13 @@ impl Nodes {
     }
 
     /// Starts each evaluation. Calls for one policy never overlap with each other or with `scale`.
-    pub(crate) async fn status(
-        &self,
-        store: &Store,
-        policy: &Policy,
-        target: &NodeTarget,
-    ) -> Result<TargetStatus, String> {
+    pub(crate) async fn status(&self, scope: Scope<'_>) -> Result<TargetStatus, String> {
+        let Scope { store, policy, target } = scope;
         let (parsed, _, group) = parse(store, target)?;
         // The runner invalidates the listings before it deletes a record, so a listing that is read
         // after the journal includes every finished operation.
         let busy = journal::activity(store, &group)?;
-        let Census { live, dead } = self.census(store, policy, target).await?;
+        let Census { live, dead } = self.census(scope).await?;
         let state = store.0.state();
         let row = |it: &Candidate| facts::row(&state, it, &group, &parsed);
         let dead = dead.iter().map(|it| AutoscalerServer { status: "dead".to_owned(), ..row(it) });
@@ -159,13 +163,9 @@ impl Nodes {
     }
 
     /// Returns the group's servers, from the cache if it is recent.
-    async fn listing(
-        &self,
-        store: &Store,
-        policy: &str,
-        access: &Access,
-        group: &Group,
-    ) -> Result<Vec<Server>, String> {
+    async fn listing(&self, scope: Scope<'_>) -> Result<Vec<Server>, String> {
+        let (store, policy) = (scope.store, &scope.policy.name);
+        let (_, access, group) = &parse(store, scope.target)?;
         let generation = self.memory().generation;
         let cached = self.with_policy(policy, |memory| memory.listing.clone()).filter(|it| {
             it.generation == generation && it.group == *group && clock::monotonic() < it.expires
@@ -184,17 +184,12 @@ impl Nodes {
     }
 
     /// Changes the count, and returns when the change is complete.
-    pub(crate) async fn scale(
-        &self,
-        store: &Store,
-        policy: &Policy,
-        target: &NodeTarget,
-        count: i64,
-    ) -> Result<(), String> {
+    pub(crate) async fn scale(&self, scope: Scope<'_>, count: i64) -> Result<(), String> {
+        let Scope { store, policy, target } = scope;
         let (parsed, _, group) = parse(store, target)?;
         let plugin = self.plugin_label(&target.plugin)?;
         let deciding = self.deciding.lock().await;
-        let operations = self.decide(store, policy, target, count).await?;
+        let operations = self.decide(scope, count).await?;
         let creates = operations.iter().any(|it| matches!(it.phase, Phase::Create(_)));
         for operation in operations {
             let record = Record::new(&policy.name, &plugin, operation);
@@ -203,7 +198,7 @@ impl Nodes {
         drop(deciding);
         journal::settled(store, &group).await?;
         // Refreshes the servers that the status shows.
-        drop(self.status(store, policy, target).await);
+        drop(self.status(scope).await);
         self.with_policy(&policy.name, |memory| {
             let failure = memory.failures.first().cloned();
             if creates {
@@ -224,13 +219,8 @@ impl Nodes {
     }
 
     /// Counts the servers again, and returns the operations that lead to `count`.
-    async fn decide(
-        &self,
-        store: &Store,
-        policy: &Policy,
-        block: &NodeTarget,
-        count: i64,
-    ) -> Result<Vec<Operation>, String> {
+    async fn decide(&self, scope: Scope<'_>, count: i64) -> Result<Vec<Operation>, String> {
+        let Scope { store, policy, target: block } = scope;
         let (target, _, group) = parse(store, block)?;
         let [desired, max] = [count, policy.max].map(|it| usize::try_from(it).unwrap_or(0));
         let (evaluated, pause) = self.with_policy(&policy.name, |memory| {
@@ -252,7 +242,7 @@ impl Nodes {
             return Err(format!("another change of the group is in progress: {activity}"));
         }
         self.with_policy(&policy.name, |memory| memory.listing = None);
-        let Census { live: candidates, dead } = self.census(store, policy, block).await?;
+        let Census { live: candidates, dead } = self.census(scope).await?;
         if grows {
             // Dead servers are billed too, and their replacements may die of the same cause.
             let limit = max.min(max.saturating_mul(2).saturating_sub(dead.len()));

@@ -124,7 +124,7 @@ impl Run<'_> {
         let node = facts::of(&self.nodes.cx, store, &members, self.name);
         match operation.step(server.as_ref(), node.as_ref(), self.now()) {
             // Hetzner removes a server whose creation fails, and its action then has the cause.
-            Step::Wait | Step::Create(_) if !record.actions.is_empty() => self.pause().await,
+            Step::Wait | Step::Create(_) if !record.actions.is_empty() => self.polls.sleep().await,
             Step::Wait => self.wait(operation).await,
             Step::Advance(next) => self.advance(record, *next).await?,
             Step::Create(template) => self.create(&record, &template).await?,
@@ -140,9 +140,9 @@ impl Run<'_> {
             Step::Delete(id) => {
                 let api = self.nodes.api_of(store, &record.plugin).await?;
                 api.delete(id).await.map_err(|error| error.to_string())?;
-                self.pause().await;
+                self.polls.sleep().await;
             }
-            Step::AwaitDeletion => self.pause().await,
+            Step::AwaitDeletion => self.polls.sleep().await,
             Step::Finish { purges } => {
                 for id in if purges { self.node_ids() } else { Vec::new() } {
                     store.0.purge_node(&id).await.map_err(|cause| error::chain(&cause))?;
@@ -187,10 +187,6 @@ impl Run<'_> {
             operation.deadline.map_or(MAX_WAIT, |deadline| deadline.since(self.now()).to_std());
         drop(tokio::time::timeout(left.min(MAX_WAIT), self.changes.changed()).await);
         tokio::time::sleep(DEBOUNCE).await;
-    }
-
-    async fn pause(&mut self) {
-        self.polls.sleep().await;
     }
 
     async fn advance(&self, record: Record, operation: Operation) -> Result<(), String> {

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use stead_alert::detect::address_subject;
 use stead_alert::{Alert, Event};
-use stead_autoscaler::hetzner::Api;
 use stead_feature::{Store, now};
+use stead_hetzner::Api;
 use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 use stead_view::IngressRoute;

@@ -6,7 +6,7 @@ use reqwest::Method;
 use serde_json::Value;
 use stead_sys::backoff::Backoff;
 
-use super::api::{Api, ApiError, explain};
+use super::api::{Api, ApiError, Cause, explain, view};
 
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
 /// About two minutes.
@@ -14,32 +14,36 @@ const MAX_POLLS: usize = 32;
 
 /// The state of one or more actions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub enum Progress {
     Running,
     Succeeded,
     /// The cause, with a hint if there is one.
     Failed(String),
 }
 
+stead_api_client::views! { "snake_case"
+    struct Actions { action: Action, next_actions: Vec<Action> }
+    struct Action { id: Option<u64>, status: String, command: String, error: Cause }
+}
+
 /// Returns the IDs of the actions that a request has started.
-pub(super) fn started(response: &Value) -> Vec<u64> {
-    let next = response["next_actions"].as_array().into_iter().flatten();
-    std::iter::once(&response["action"]).chain(next).filter_map(|it| it["id"].as_u64()).collect()
+pub(super) fn started(response: Value) -> Vec<u64> {
+    let Actions { action, next_actions } = view(response);
+    std::iter::once(action).chain(next_actions).filter_map(|it| it.id).collect()
 }
 
 impl Api {
     /// Returns the state of the first of the actions that has not succeeded.
-    pub(crate) async fn progress(&self, actions: &[u64]) -> Result<Progress, ApiError> {
+    pub async fn progress(&self, actions: &[u64]) -> Result<Progress, ApiError> {
         for id in actions {
             let path = format!("actions/{id}");
             let body = self.call("read an action", Method::GET, &path, &[], None).await?;
-            let action = &body["action"];
-            if action["status"] == "error" {
-                let command = action["command"].as_str().unwrap_or_default();
+            let Action { status, command, error, .. } = view::<Actions>(body).action;
+            if status == "error" {
                 let start = format!("Hetzner's action {command} ended with");
-                return Ok(Progress::Failed(explain(&start, &action["error"], &self.token)));
+                return Ok(Progress::Failed(explain(&start, error, &self.token)));
             }
-            if action["status"] != "success" {
+            if status != "success" {
                 return Ok(Progress::Running);
             }
         }
@@ -54,7 +58,7 @@ impl Api {
         path: &str,
         body: Option<Value>,
     ) -> Result<(), ApiError> {
-        let actions = started(&self.call(action, method, path, &[], body).await?);
+        let actions = started(self.call(action, method, path, &[], body).await?);
         let failed = |cause: &str| ApiError::Uncertain(format!("failed to {action}: {cause}"));
         let mut delays = POLL_BACKOFF.start();
         for _ in 0..MAX_POLLS {

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Server;
 
-pub(super) const CLUSTER_LABEL: &str = "stead-cluster";
+pub const CLUSTER_LABEL: &str = "stead-cluster";
 /// Holds the server's own name, so that labels copied to another server do not mark that one.
-pub(super) const NAME_LABEL: &str = "stead-server";
+pub const NAME_LABEL: &str = "stead-server";
 const MAX_LABEL_BYTES: usize = 63;
 const MAX_PREFIX_BYTES: usize = 253;
 
@@ -30,7 +30,7 @@ impl Group {
     }
 
     /// Returns the labels that mark the new server `name`.
-    pub(crate) fn labels(&self, name: &str) -> BTreeMap<String, String> {
+    pub fn labels(&self, name: &str) -> BTreeMap<String, String> {
         BTreeMap::from([
             (self.label.clone(), self.id.clone()),
             (CLUSTER_LABEL.to_owned(), self.cluster.clone()),
@@ -52,12 +52,12 @@ impl Group {
 }
 
 /// Whether `text` is a valid label value that is not empty.
-pub(super) fn is_label_value(text: &str) -> bool {
+pub fn is_label_value(text: &str) -> bool {
     text.len() <= MAX_LABEL_BYTES && is_word(text)
 }
 
 /// Whether `text` is a valid label key.
-pub(super) fn is_label_key(text: &str) -> bool {
+pub fn is_label_key(text: &str) -> bool {
     match text.split_once('/') {
         Some((prefix, name)) => {
             prefix.len() <= MAX_PREFIX_BYTES && is_word(prefix) && is_label_value(name)

@@ -3,6 +3,7 @@
 //! The tags of a service do not show the middlewares of Traefik's entry points, so the built-in
 //! ingress would serve the same tags without them.
 //!
+//! This crate is internal. Only the items that `stead_migrate` re-exports are stable.
 //! Pure: no I/O, clock or randomness.
 
 mod block;
@@ -13,8 +14,9 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use stead_model::{Job, Task};
+use stead_sys::text::escape_controls;
 
-use crate::report::one_line;
+pub use self::block::{hcl_block, hcl_string};
 
 /// Returns whether a task runs Traefik.
 pub fn is_traefik(task: &Task) -> bool {
@@ -58,24 +60,24 @@ impl Traefik {
     /// Returns a warning for each entry point with a restriction that the ingress lacks.
     /// `has_middlewares` takes the name of an entry point.
     pub fn warnings(&self, has_middlewares: impl Fn(&str) -> bool) -> Vec<String> {
-        let warning = |name: &str| {
-            let middlewares = self.list(&format!("entrypoints.{name}.http.middlewares"));
-            (!middlewares.is_empty() && !has_middlewares(name)).then(|| {
-                one_line(&format!(
+        let warning =
+            |name: &str| {
+                let middlewares = self.list(&format!("entrypoints.{name}.http.middlewares"));
+                (!middlewares.is_empty() && !has_middlewares(name)).then(|| {
+                let text = format!(
                     "Traefik in job {:?} applies the middlewares {} to every route of its entry \
                      point {name:?}. Tags do not show them, so `traefik_tags` alone publishes \
                      these routes without them; hint: set `middlewares` in that `entry_point` of \
                      the `ingress` block, which `stead job check` prints for Traefik's job",
                     self.job,
-                    middlewares.join(", ")
-                ))
+                    middlewares.join(", ")); escape_controls(&text, &[]).into_owned()
             })
-        };
+            };
         self.names("entrypoints.").into_iter().filter_map(warning).collect()
     }
 
     /// Returns a warning if Traefik requires client certificates for routers whose tags do not.
-    pub(crate) fn client_auth_warning(&self) -> Option<String> {
+    pub fn client_auth_warning(&self) -> Option<String> {
         let text = "Traefik's default TLS options, or those of an entry point, may require client \
                     certificates. Tags do not show them, so `traefik_tags` alone publishes the \
                     routes without that check; hint: add a `tls_options` block to `ingress`, and \
@@ -91,7 +93,7 @@ impl Traefik {
     }
 
     /// Returns a warning if the entry points are defined elsewhere, as in a mounted file.
-    pub(crate) fn unread_warning(&self) -> Option<String> {
+    pub fn unread_warning(&self) -> Option<String> {
         let text = "Traefik's static configuration could not be read from the job; hint: before \
                     you set `traefik_tags`, copy the middlewares of its entry points to the \
                     `ingress` block, or their routes lose that protection";

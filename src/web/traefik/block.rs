@@ -7,14 +7,27 @@
 
 use std::collections::BTreeMap;
 
-use stead_sys::escape::Comment;
+use stead_sys::escape::{Comment, HclString};
 
 use super::Traefik;
-use crate::check::{hcl_block, hcl_string};
 
 /// Traefik's lists of trusted addresses, and ours.
 const TRUSTED: [(&str, &str); 2] =
     [("forwardedheaders", "trusted_proxies"), ("proxyprotocol", "proxy_protocol_from")];
+
+/// Returns `text` as an HCL string without interpolations.
+pub fn hcl_string(text: &str) -> String {
+    HclString(text).to_string()
+}
+
+/// Returns the lines of an HCL block, or none if it is empty.
+pub fn hcl_block(header: &str, lines: &[String]) -> Vec<String> {
+    if lines.is_empty() {
+        return Vec::new();
+    }
+    let body = lines.iter().map(|line| format!("  {line}"));
+    [format!("{header} {{")].into_iter().chain(body).chain(["}".to_owned()]).collect()
+}
 
 fn list<'a>(items: impl IntoIterator<Item = &'a str>) -> String {
     format!("[{}]", items.into_iter().map(hcl_string).collect::<Vec<_>>().join(", "))
@@ -26,7 +39,7 @@ pub(super) fn without_provider(name: &str) -> &str {
 
 impl Traefik {
     /// Returns the block as a comment, because it applies only once Traefik is replaced.
-    pub(crate) fn commented_block(&self) -> String {
+    pub fn commented_block(&self) -> String {
         if self.names("entrypoints.").is_empty() {
             return String::new();
         }

@@ -1,4 +1,5 @@
 use serde_json::{Value, json};
+use stead_api::admission::{AdmissionContext, admit};
 
 use super::Traefik;
 
@@ -8,7 +9,8 @@ fn traefik(mut task: Value) -> Traefik {
     let network = json!({"ReservedPorts": [{"Label": "tls", "Value": 443}]});
     let group = json!({"Name": "g", "Networks": [network], "Tasks": [task]});
     let job = json!({"ID": "edge", "Name": "edge", "TaskGroups": [group]});
-    Traefik::of(&crate::check::admit(job).unwrap().0).unwrap()
+    let (job, dropped) = stead_api::job::Job::decode(job).unwrap();
+    Traefik::of(&admit(job, &dropped, &AdmissionContext::default()).unwrap().0).unwrap()
 }
 
 fn file(text: &str) -> Value {

@@ -12,6 +12,7 @@ use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use stead_api_client::{Ignored, views};
 use stead_sys::error;
 use stead_sys::http_client::{HttpClientConfig, TlsVerify};
 use stead_sys::text::{escape_controls, excerpt};
@@ -44,6 +45,23 @@ pub struct Server {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 pub struct Protection {
     pub delete: bool,
+}
+
+views! { "snake_case"
+    struct Page { meta: Meta }
+    struct Meta { pagination: Pagination }
+    struct Pagination { next_page: Option<Ignored> }
+    struct Resource { id: Option<u64> }
+    struct Rejection { error: Cause }
+    struct Cause { code: String, message: Option<String>, details: Value }
+    /// The `details` of the code `invalid_input`.
+    struct InvalidInput { fields: Vec<Field> }
+    struct Field { name: String, messages: Vec<String> }
+}
+
+/// Reads a response. One of another shape gives the zero value.
+pub(super) fn view<T: DeserializeOwned + Default>(json: Value) -> T {
+    stead_api::decode::from_value(json).unwrap_or_default()
 }
 
 /// Failure of a call. The texts never contain the token.
@@ -123,7 +141,7 @@ impl Api {
             let invalid =
                 |_| ApiError::Uncertain(format!("Hetzner returned an invalid list of {kind}"));
             all.extend(Vec::<T>::deserialize(&body[kind]).map_err(invalid)?);
-            if body["meta"]["pagination"]["next_page"].is_null() {
+            if view::<Page>(body).meta.pagination.next_page.is_none() {
                 return Ok(all);
             }
         }
@@ -142,7 +160,7 @@ impl Api {
     }
 
     /// Like [`Self::create`], but returns the IDs of the actions that decide the result.
-    pub(crate) async fn start_creation(
+    pub async fn start_creation(
         &self,
         group: &Group,
         name: &str,
@@ -175,7 +193,7 @@ impl Api {
         }
         // The response holds a root password.
         let created = self.call("create the server", Method::POST, "servers", &[], Some(body));
-        Ok(actions::started(&created.await?))
+        Ok(actions::started(created.await?))
     }
 
     /// Deletes a server, and waits for the result.
@@ -196,7 +214,7 @@ impl Api {
             let query = [("name", item.as_str())];
             let body = self.call(&action, Method::GET, kind, &query, None).await?;
             let missing = || ApiError::Rejected(format!("failed to {action} of the project"));
-            ids.push(body[kind][0]["id"].as_u64().ok_or_else(missing)?);
+            ids.push(view::<Resource>(body[kind][0].clone()).id.ok_or_else(missing)?);
         }
         Ok(ids)
     }
@@ -233,19 +251,16 @@ impl Api {
         if response.status().is_success() {
             return Ok(body);
         }
-        Err(failure(action, response.status(), &body, &self.token))
+        Err(failure(action, response.status(), body, &self.token))
     }
 }
 
 /// Describes the error of a response or an action, after the words `start`.
-pub(super) fn explain(start: &str, error: &Value, token: &str) -> String {
-    let code = error["code"].as_str().unwrap_or_default();
-    let message = error["message"].as_str().unwrap_or("no reason given");
+pub(super) fn explain(start: &str, error: Cause, token: &str) -> String {
+    let (code, message) = (&*error.code, error.message.as_deref().unwrap_or("no reason given"));
     let mut parts = vec![format!("{start} {code}: {message}")];
-    for field in error["details"]["fields"].as_array().into_iter().flatten() {
-        let name = field["name"].as_str().unwrap_or_default();
-        let messages = field["messages"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        parts.extend(messages.map(|message| format!("({name}: {message})")));
+    for Field { name, messages } in view::<InvalidInput>(error.details).fields {
+        parts.extend(messages.iter().map(|message| format!("({name}: {message})")));
     }
     let cause = parts.join(" ").replace(token, "<redacted>");
     let cause: String = escape_controls(&cause, &[]).chars().take(MAX_MESSAGE_CHARS).collect();
@@ -261,13 +276,15 @@ pub(super) fn explain(start: &str, error: &Value, token: &str) -> String {
 }
 
 /// Classifies an error response.
-pub(super) fn failure(action: &str, status: StatusCode, body: &Value, token: &str) -> ApiError {
-    let code = body["error"]["code"].as_str().unwrap_or_default();
+pub(super) fn failure(action: &str, status: StatusCode, body: Value, token: &str) -> ApiError {
+    let Rejection { error } = view(body);
     let start = format!("Hetzner responded with {}", status.as_u16());
-    let text = format!("failed to {action}: {}", explain(&start, &body["error"], token));
+    let text = format!("failed to {action}: {}", explain(&start, error.clone(), token));
     let is_temporary =
-        matches!(code, "conflict" | "locked" | "maintenance" | "uniqueness_error" | "timeout")
-            || matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT);
+        matches!(
+            &*error.code,
+            "conflict" | "locked" | "maintenance" | "uniqueness_error" | "timeout"
+        ) || matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT);
     if status.is_client_error() && !is_temporary {
         ApiError::Rejected(text)
     } else {

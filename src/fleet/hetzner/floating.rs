@@ -5,8 +5,9 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use reqwest::Method;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::api::view;
 use super::{Api, ApiError};
 
 /// A floating IP of the project.
@@ -20,6 +21,12 @@ pub struct FloatingIp {
     pub server: Option<u64>,
     /// Whether Hetzner drops its traffic.
     pub blocked: bool,
+}
+
+stead_api_client::views! { "snake_case"
+    struct Host { id: Option<u64>, public_net: PublicNet }
+    struct PublicNet { ipv4: PrimaryIp, ipv6: PrimaryIp }
+    struct PrimaryIp { ip: String }
 }
 
 /// Parses an IPv4 address, or an IPv6 network as its first address, which Hetzner's images use.
@@ -50,12 +57,12 @@ impl Api {
     /// Returns one primary address of each server that can take the floating IP `address`, by ID.
     /// Such a server has a primary IP of the same family.
     pub async fn hosts_for(&self, address: IpAddr) -> Result<BTreeMap<u64, IpAddr>, ApiError> {
-        let host = |server: &Value| {
-            let primary = |kind: &str| first_address(server["public_net"][kind]["ip"].as_str()?);
-            let same = primary(if address.is_ipv4() { "ipv4" } else { "ipv6" })?;
-            Some((server["id"].as_u64()?, primary("ipv4").unwrap_or(same)))
+        let host = |Host { id, public_net }| {
+            let [v4, v6] = [public_net.ipv4, public_net.ipv6].map(|it| first_address(&it.ip));
+            let same = if address.is_ipv4() { v4 } else { v6 }?;
+            Some((id?, v4.unwrap_or(same)))
         };
-        Ok(self.list::<Value>("servers", &[]).await?.iter().filter_map(host).collect())
+        Ok(self.list("servers", &[]).await?.into_iter().map(view).filter_map(host).collect())
     }
 
     /// Routes a floating IP to a server. If it is there already, only checks that the token can write.
