@@ -1,24 +1,35 @@
-//! Queries the local agent, which may be of any release. A route that it lacks reads as null.
+//! Queries the local agent, which may be of any release. A route that it lacks reads as `None`.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::ensure;
 use bytes::Bytes;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use stead_api_client::{Call, Ignored, v1, views};
 use stead_model::container::Hold;
 use stead_model::duration;
-use stead_view::{IngressRoute, IngressStatus};
-use tokio::net::UnixStream;
+use stead_view::{AgentSelf, IngressRoute, IngressStatus};
 
 use crate::health::{Health, Proxy, Route};
-use crate::socket;
+use crate::socket::{Socket, SocketError};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 const MAX_SNAPSHOT_BYTES: usize = 1 << 30;
+
+views! { "PascalCase"
+    struct Roles { server: Option<Role>, client: Option<Ignored> }
+    struct Role { ok: bool }
+    struct Job { id: String, namespace: String, stop: bool }
+    struct Alloc { id: String, task_states: BTreeMap<String, TaskState> }
+    struct TaskState { paused: String }
+    struct NodeIngress { listeners: Vec<Listener>, proxy: ProxyStatus, error: Option<String> }
+    struct Listener { address: String, is_udp: bool, blocker: Option<Ignored> }
+    struct ProxyStatus { pid: Option<u64>, problems: BTreeMap<String, String> }
+}
 
 #[derive(Debug)]
 pub(crate) struct Agent {
@@ -28,31 +39,26 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    /// Ignores the status, because an unhealthy agent describes itself with a 500.
-    async fn get(&self, path: &str) -> Value {
-        let Ok(stream) = UnixStream::connect(&self.socket).await else { return Value::Null };
-        let response = socket::get(stream, path, MAX_RESPONSE_BYTES, TIMEOUT).await;
-        let value = response.ok().and_then(|(_, body)| serde_json::from_slice::<Value>(&body).ok());
-        value.unwrap_or_default()
+    /// Returns `None` after any error.
+    async fn get<T: DeserializeOwned>(&self, call: Call<T>) -> Option<T> {
+        self.try_get(call).await.ok()?
     }
 
     /// Observes the agent, whose process is `pid`.
     pub(crate) async fn health(&self, pid: Option<i32>) -> Health {
-        let roles = self.get("/v1/agent/health").await;
-        if !roles.is_object() {
+        let Some(Roles { server, client }) = self.get(v1::agent_health().read_as()).await else {
             return Health::default();
-        }
-        let mut health = Health { responds: true, ..Health::default() };
-        if roles["server"].is_null() {
-            health.is_connected = has_heartbeat(&self.get("/v1/agent/self").await);
-        } else {
-            health.is_connected = roles["server"]["ok"] == true;
-        }
+        };
+        let is_connected = match &server {
+            Some(server) => server.ok,
+            None => self.get(v1::agent()).await.is_some_and(|it| has_heartbeat(&it)),
+        };
+        let mut health = Health { responds: true, is_connected, ..Health::default() };
         let mut result = Ok(());
-        if !roles["client"].is_null() {
+        if client.is_some() {
             result = self.read_proxy(&mut health, pid).await;
         }
-        if roles["server"]["ok"] == true {
+        if server.is_some_and(|it| it.ok) {
             result = result.and(self.read_routes(&mut health).await);
         }
         health.query_error =
@@ -61,17 +67,16 @@ impl Agent {
     }
 
     /// Like [`Self::get`], but fails on a timeout or a server error.
-    async fn try_get(&self, path: &str) -> anyhow::Result<Value> {
-        let stream = UnixStream::connect(&self.socket).await?;
-        let (status, body) = socket::get(stream, path, MAX_RESPONSE_BYTES, TIMEOUT).await?;
-        let has_failed = status.is_server_error() && status != http::StatusCode::NOT_IMPLEMENTED;
-        ensure!(!has_failed, "{}", String::from_utf8_lossy(&body).trim());
-        Ok(serde_json::from_slice::<Value>(&body).unwrap_or_default())
+    async fn try_get<T: DeserializeOwned>(&self, call: Call<T>) -> anyhow::Result<Option<T>> {
+        match call.read_as().send(&Socket::new(&self.socket, MAX_RESPONSE_BYTES, TIMEOUT)).await {
+            Err(SocketError::Status(..=499 | 501, _) | SocketError::Decode(_)) => Ok(None),
+            result => Ok(result?),
+        }
     }
 
     async fn read_routes(&self, health: &mut Health) -> anyhow::Result<()> {
-        let status = self.try_get("/v1/ingress/status?namespace=*").await?;
-        for route in serde_json::from_value::<IngressStatus>(status).unwrap_or_default().routes {
+        let status = self.try_get::<IngressStatus>(v1::ingress().namespace("*").read_as()).await?;
+        for route in status.unwrap_or_default().routes {
             let healthy = route.backends.iter().filter(|it| it.healthy);
             let observed = Route {
                 allocs: healthy.map(|it| it.alloc_id.clone()).collect(),
@@ -83,84 +88,69 @@ impl Agent {
             };
             health.routes.insert(route.name, observed);
         }
-        let jobs = self.get("/v1/jobs?namespace=*").await;
-        let wanted = items(&jobs).filter(|job| job["Stop"] != true);
-        let keys = wanted.map(|job| format!("{}/{}", text(&job["Namespace"]), text(&job["ID"])));
-        health.jobs = jobs.is_array().then(|| keys.collect());
+        let jobs = self.get::<Vec<Job>>(v1::jobs().namespace("*").read_as()).await;
+        let key = |job: &Job| format!("{}/{}", job.namespace, job.id);
+        health.jobs = jobs.map(|all| all.iter().filter(|job| !job.stop).map(key).collect());
         if !health.routes.is_empty() {
-            let allocs = self.get("/v1/allocations?namespace=*").await;
-            health.held = allocs.is_array().then(|| items(&allocs).flat_map(held_tasks).collect());
+            let allocs = self.get::<Vec<Alloc>>(v1::allocs().namespace("*").read_as()).await;
+            health.held = allocs.map(|all| all.iter().flat_map(held_tasks).collect());
         }
         Ok(())
     }
 
     async fn read_proxy(&self, health: &mut Health, pid: Option<i32>) -> anyhow::Result<()> {
-        let ingress = self.try_get("/v1/client/ingress").await?;
-        for listener in items(&ingress["Listeners"]).filter(|it| it["Blocker"].is_null()) {
-            let protocol = if listener["IsUdp"] == true { "udp" } else { "tcp" };
-            health.ports.insert(format!("{}/{protocol}", text(&listener["Address"])));
+        let NodeIngress { listeners, proxy: status, error } =
+            self.try_get(v1::node_ingress().read_as()).await?.unwrap_or_default();
+        for listener in listeners.iter().filter(|it| it.blocker.is_none()) {
+            let protocol = if listener.is_udp { "udp" } else { "tcp" };
+            health.ports.insert(format!("{}/{protocol}", listener.address));
         }
-        health.proxy = ingress["Proxy"]["pid"].as_u64().map(|proxy| Proxy {
+        health.proxy = status.pid.map(|proxy| Proxy {
             pid: proxy,
             is_outdated: pid.and_then(binary).zip(binary(proxy)).is_some_and(|(a, b)| a != b),
-            error: ingress["Error"].as_str().map(str::to_owned),
-            problems: serde_json::from_value(ingress["Proxy"]["problems"].clone())
-                .unwrap_or_default(),
+            error,
+            problems: status.problems,
         });
         Ok(())
     }
 
     /// Names a running operation on data. One that is stuck may need the upgrade, and is ignored.
     pub(crate) async fn operation(&self) -> Option<String> {
-        let name = |kind: &str, one: &Value| format!("{kind} {}", text(&one["ID"]));
-        let is_running = |one: &&Value| one["Status"] == "running";
-        let leases = self.get("/v1/operations").await;
-        if let Some(one) = items(&leases).find(|one| one["Stuck"] != true) {
-            return Some(name(text(&one["Kind"]), one));
+        let leases = self.get(v1::operations()).await;
+        if let Some(one) = leases.iter().flatten().find(|one| !one.stuck) {
+            return Some(format!("{} {}", one.kind, one.id));
         }
-        let backup = self.get("/v1/backup/operation").await;
-        if is_running(&&backup) && !items(&leases).any(|one| one["ID"] == backup["ID"]) {
-            return Some(name(text(&backup["Kind"]), &backup));
+        let backup = self.get(v1::backup_operation()).await.unwrap_or_default();
+        if backup.status == "running" && leases.iter().flatten().all(|one| one.id != backup.id) {
+            return Some(format!("{} {}", backup.kind, backup.id));
         }
-        if leases.is_array() {
+        if leases.is_some() {
             return None;
         }
         // Version 0.2.0 has no common list.
-        let moves = self.get("/v1/moves").await;
-        if let Some(one) = items(&moves).find(is_running) {
-            return Some(name("move", one));
+        let moves = self.get(v1::moves()).await.unwrap_or_default();
+        if let Some(one) = moves.iter().find(|one| one.status == "running") {
+            return Some(format!("move {}", one.id));
         }
-        let updates = self.get("/v1/updates?namespace=*").await;
-        items(&updates["History"]).find(is_running).map(|one| name("image update", one))
+        let updates = self.get(v1::updates().namespace("*")).await?.history;
+        updates.iter().find(|it| it.status == "running").map(|it| format!("image update {}", it.id))
     }
 
     /// Returns a snapshot of this server's own state, which needs no leader.
     pub(crate) async fn snapshot(&self, timeout: Duration) -> anyhow::Result<Bytes> {
-        let stream = UnixStream::connect(&self.socket).await?;
-        let path = "/v1/operator/snapshot?stale=true";
-        let (status, body) = socket::get(stream, path, MAX_SNAPSHOT_BYTES, timeout).await?;
-        ensure!(status.is_success(), "{}", String::from_utf8_lossy(&body).trim());
-        Ok(body)
+        let socket = Socket::new(&self.socket, MAX_SNAPSHOT_BYTES, timeout);
+        Ok(socket.read(v1::snapshot().with("stale", "true").json()).await?)
     }
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn held_tasks(alloc: &Value) -> impl Iterator<Item = (String, String)> {
+fn held_tasks(alloc: &Alloc) -> impl Iterator<Item = (String, String)> {
     let holds = [Hold::Stopped, Hold::Removed, Hold::Paused].map(Hold::as_str);
-    let tasks = alloc["TaskStates"].as_object().into_iter().flatten();
-    let held = tasks.filter(move |(_, state)| holds.contains(&text(&state["Paused"])));
-    held.map(|(name, _)| (text(&alloc["ID"]).to_owned(), name.clone()))
+    let held = alloc.task_states.iter().filter(move |(_, it)| holds.contains(&it.paused.as_str()));
+    held.map(|(name, _)| (alloc.id.clone(), name.clone()))
 }
 
-fn has_heartbeat(agent: &Value) -> bool {
-    let time = |name: &str| duration::parse(text(&agent["stats"]["client"][name])).ok();
+fn has_heartbeat(agent: &AgentSelf) -> bool {
+    let time = |name: &str| duration::parse(agent.stats.get("client")?.get(name)?.as_str()?).ok();
     time("last_heartbeat").zip(time("heartbeat_ttl")).is_some_and(|(age, ttl)| age < ttl)
 }
 

@@ -33,12 +33,12 @@ pub(crate) fn execute(binary: &str, steps: &[Step]) -> Result<(), Failure> {
     upgrade.run(&replace).map_err(|failed| Failure::new(failed.text).code(failed.code))?;
     // A repeated `-join` also enables and starts a disabled service.
     let mut rest = steps.iter().filter(|it| matches!(it, Step::Systemctl(["enable" | "start", _])));
-    rest.try_for_each(install::execute).map_err(|error| Failure::new(format!("{error:#}")))
+    rest.try_for_each(install::execute).map_err(Failure::from)
 }
 
 /// Completes an upgrade whose files dpkg has replaced. `postinst` undoes one that remains pending.
 pub fn main() -> ExitCode {
-    let lock = files::lock().map_err(|error| Failure::new(format!("{error:#}")));
+    let lock = files::lock().map_err(Failure::from);
     let result = lock.and_then(|_lock| match install::config_error() {
         Some(error) => {
             Err(Failure::new(format!("this version rejects the configuration: {error}")))

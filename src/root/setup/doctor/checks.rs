@@ -90,17 +90,17 @@ pub fn evaluate(facts: &Facts) -> Vec<Finding> {
     if !facts.is_root {
         findings.push(bad(
             "user",
-            "not running as root, so the test container and other checks were skipped".to_owned(),
+            "not running as root, so the test container and other checks were skipped",
             "run `sudo stead doctor`",
         ));
     }
     findings.push(kernel(&facts.kernel));
     findings.push(if facts.overlayfs {
-        good("overlayfs", "available".to_owned())
+        good("overlayfs", "available")
     } else {
         bad(
             "overlayfs",
-            "not supported by the kernel, so containers cannot start".to_owned(),
+            "not supported by the kernel, so containers cannot start",
             "run `modprobe overlay`; in a container, run it on the host",
         )
     });
@@ -128,16 +128,16 @@ pub fn evaluate(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-pub(super) fn good(check: &'static str, found: String) -> Finding {
-    Finding { check, state: Severity::Good, found, cure: None }
+pub(super) fn good(check: &'static str, found: impl Into<String>) -> Finding {
+    Finding { check, state: Severity::Good, found: found.into(), cure: None }
 }
 
-pub(super) fn warning(check: &'static str, found: String, hint: &str) -> Finding {
-    Finding { check, state: Severity::Warning, found, cure: Some(hint.to_owned()) }
+pub(super) fn warning(check: &'static str, found: impl Into<String>, hint: &str) -> Finding {
+    Finding { check, state: Severity::Warning, found: found.into(), cure: Some(hint.to_owned()) }
 }
 
-pub(super) fn bad(check: &'static str, found: String, hint: &str) -> Finding {
-    Finding { check, state: Severity::Bad, found, cure: Some(hint.to_owned()) }
+pub(super) fn bad(check: &'static str, found: impl Into<String>, hint: &str) -> Finding {
+    Finding { state: Severity::Bad, ..warning(check, found, hint) }
 }
 
 fn kernel(release: &str) -> Finding {
@@ -159,7 +159,7 @@ fn kernel(release: &str) -> Finding {
 
 fn network(facts: &Facts) -> Finding {
     if facts.refused.is_empty() {
-        return good("network", "bridges and nftables are available".to_owned());
+        return good("network", "bridges and nftables are available");
     }
     let refused: Vec<String> =
         facts.refused.iter().map(|(name, reason)| format!("{name} ({reason})")).collect();
@@ -203,25 +203,12 @@ fn port(number: u16, used: &PortUse) -> Finding {
 }
 
 fn clock(synchronized: Option<bool>) -> Finding {
-    match synchronized {
-        Some(true) => good("clock", "synchronized by NTP".to_owned()),
-        Some(false) => {
-            let found = "not synchronized, so certificates and tokens may be rejected as expired";
-            warning(
-                "clock",
-                found.to_owned(),
-                "enable NTP, for example with `apt install systemd-timesyncd`",
-            )
-        }
-        None => {
-            let hint = "enable NTP, for example with `apt install systemd-timesyncd`";
-            warning(
-                "clock",
-                "synchronization status unknown: `timedatectl` did not report it".to_owned(),
-                hint,
-            )
-        }
-    }
+    let found = match synchronized {
+        Some(true) => return good("clock", "synchronized by NTP"),
+        Some(false) => "not synchronized, so certificates and tokens may be rejected as expired",
+        None => "synchronization status unknown: `timedatectl` did not report it",
+    };
+    warning("clock", found, "enable NTP, for example with `apt install systemd-timesyncd`")
 }
 
 fn dns(resolvers: &[(String, bool)]) -> Finding {
@@ -229,7 +216,7 @@ fn dns(resolvers: &[(String, bool)]) -> Finding {
     let all = resolvers.iter().map(|(server, _)| server.as_str()).collect::<Vec<_>>().join(", ");
     if resolvers.is_empty() {
         let found = "/etc/resolv.conf lists no DNS server, so images cannot be pulled";
-        return bad("names", found.to_owned(), hint);
+        return bad("names", found, hint);
     }
     match resolvers.iter().filter(|(_, responds)| !responds).count() {
         0 => good("names", format!("DNS servers responding: {all}")),
@@ -289,7 +276,7 @@ fn space(free: u64, total: u64) -> Finding {
 
 fn config(result: &Result<Vec<String>, String>) -> Finding {
     match result {
-        Ok(warnings) if warnings.is_empty() => good("config", "valid".to_owned()),
+        Ok(warnings) if warnings.is_empty() => good("config", "valid"),
         Ok(warnings) => warning(
             "config",
             warnings.join("; "),

@@ -4,7 +4,7 @@ use stead_config::Config;
 use stead_consul::{Client, Error};
 use stead_model::consul::Query;
 
-use super::checks::{Finding, Severity};
+use super::checks::{Finding, bad, good};
 
 /// Returns `None` if the agent uses the built-in catalog.
 pub(super) fn finding(config: &Config) -> Option<Finding> {
@@ -13,17 +13,14 @@ pub(super) fn finding(config: &Config) -> Option<Finding> {
     let result = runtime.block_on(version(&client));
     // A DNS lookup may still be running.
     runtime.shutdown_background();
-    let (state, found, cure) = match result {
-        Ok(version) => {
-            (Severity::Good, format!("Consul {version} at {} responds", client.address()), None)
-        }
+    Some(match result {
+        Ok(version) => good("consul", format!("Consul {version} at {} responds", client.address())),
         Err(error) => {
             let (problem, hint) = client.explain(&error);
             let found = format!("{problem}; running tasks keep their files, and new ones may wait");
-            (Severity::Bad, found, Some(hint.to_owned()))
+            bad("consul", found, hint)
         }
-    };
-    Some(Finding { check: "consul", state, found, cure })
+    })
 }
 
 async fn version(client: &Client) -> Result<String, Error> {

@@ -2,21 +2,18 @@
 
 use stead_config::Config;
 
-use super::checks::{Finding, Severity};
+use super::checks::{Finding, bad, good, warning};
 use crate::agent;
 
 /// Returns a finding for each damaged or missing file. Needs root.
 pub(super) fn findings(config: &Config) -> Vec<Finding> {
     let problems = agent::run::check_data(config);
     if problems.is_empty() {
-        let found = "no damaged or missing database or key file".to_owned();
-        return vec![Finding { check: "data", state: Severity::Good, found, cure: None }];
+        return vec![good("data", "no damaged or missing database or key file")];
     }
-    let findings = problems.into_iter().map(|problem| Finding {
-        check: "data",
-        state: if problem.is_severe { Severity::Bad } else { Severity::Warning },
-        found: problem.summary(),
-        cure: Some(problem.hint),
+    let findings = problems.into_iter().map(|problem| {
+        let finding = if problem.is_severe { bad } else { warning };
+        finding("data", problem.summary(), &problem.hint)
     });
     findings.collect()
 }

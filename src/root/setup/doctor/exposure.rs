@@ -10,7 +10,7 @@ use stead_network::audit::{self, PublicPort};
 use stead_network::port_owner::{self, PortOwnerInfo};
 use stead_network::types::Protocol;
 
-use super::checks::{Finding, Severity};
+use super::checks::{Finding, good, warning};
 
 const CHECK: &str = "internet";
 
@@ -19,9 +19,9 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     let public = audit::public_addresses().unwrap_or_default();
     if public.is_empty() {
         return vec![good(
+            CHECK,
             "this host has no public address; a port forward or a provider's NAT can still expose \
-             its private ports"
-                .to_owned(),
+             its private ports",
         )];
     }
     let node = config.client.as_ref().map(|client| &client.node);
@@ -31,7 +31,11 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
         Ok(ports) => (ports.all, ports.undeclared),
         Err(error) => {
             let found = format!("failed to list the public ports: {error}");
-            return vec![warning(found, "run `sudo stead doctor` on a kernel with nftables")];
+            return vec![warning(
+                CHECK,
+                found,
+                "run `sudo stead doctor` on a kernel with nftables",
+            )];
         }
     };
     ports.retain(|number, port| !is_private_listener(config, *number, port));
@@ -46,16 +50,16 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
         let found = format!("{text} is public: {owner}");
         let is_api = *number == config.http_port && own.contains_key(number);
         findings.push(if is_api && (config.acl.is_none() || config.https.is_none()) {
-            warning(found, "set `addresses { http = \"127.0.0.1\" }`, or enable ACLs and HTTPS")
+            let hint = "set `addresses { http = \"127.0.0.1\" }`, or enable ACLs and HTTPS";
+            warning(CHECK, found, hint)
         } else if let Some(hint) = task.and_then(|task| task.hint.as_deref()) {
-            warning(found, hint)
+            warning(CHECK, found, hint)
         } else if jobs.contains_key(number) && !config.safe_defaults {
-            warning(
-                found,
-                "set `safe_defaults = true` to keep ports private; see docs/guides/upgrade.md",
-            )
+            let hint =
+                "set `safe_defaults = true` to keep ports private; see docs/guides/upgrade.md";
+            warning(CHECK, found, hint)
         } else {
-            good(found)
+            good(CHECK, found)
         });
     }
     findings.extend(closed(config, &jobs, &ports));
@@ -69,10 +73,11 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
             jobs.escape_debug()
         );
     }
-    findings.push(good(match ports.len() {
+    let found = match ports.len() {
         0 => format!("no port answers on {addresses}"),
         _ => format!("no other port answers on {addresses}; a firewall may close the ports above"),
-    }));
+    };
+    findings.push(good(CHECK, found));
     findings
 }
 
@@ -87,16 +92,17 @@ fn closed(
     for (task, ports) in config.client.iter().flat_map(|it| closed_ports::of_node(&it.node)) {
         let found = format!("{task}: {}", ports.text);
         findings.push(if ports.is_web_server {
-            warning(found, &ports.hint)
+            warning(CHECK, found, &ports.hint)
         } else {
-            good(format!("{found}; {}", ports.hint))
+            good(CHECK, format!("{found}; {}", ports.hint))
         });
     }
     let private = declared.iter().filter(|(number, _)| !public.contains_key(number));
     let private: Vec<&str> = private.map(|(_, name)| name.as_str()).collect();
     if !private.is_empty() {
         let hint = "`host_network = \"public\"` in a port's block opens it";
-        findings.push(good(format!("closed to the internet: {}; {hint}", private.join(", "))));
+        findings
+            .push(good(CHECK, format!("closed to the internet: {}; {hint}", private.join(", "))));
     }
     findings
 }
@@ -177,12 +183,4 @@ fn describe(number: u16, port: &PublicPort) -> String {
 
 fn join<'a>(addresses: impl IntoIterator<Item = &'a IpAddr>) -> String {
     addresses.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-}
-
-fn good(found: String) -> Finding {
-    Finding { check: CHECK, state: Severity::Good, found, cure: None }
-}
-
-fn warning(found: String, hint: &str) -> Finding {
-    Finding { check: CHECK, state: Severity::Warning, found, cure: Some(hint.to_owned()) }
 }

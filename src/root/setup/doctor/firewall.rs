@@ -4,7 +4,7 @@ use stead_config::Config;
 use stead_network::{audit, dns, firewall, rules};
 use stead_sys::command::command;
 
-use super::checks::{Finding, Severity, tables_dropping_forwarded};
+use super::checks::{Finding, tables_dropping_forwarded};
 
 /// The output of the firewall tools.
 #[derive(Debug, Default)]
@@ -35,12 +35,7 @@ pub(super) fn findings(config: Option<&Config>) -> Vec<Finding> {
 }
 
 fn evaluate(rulesets: &Rulesets, bridge: &str, dns_port: Option<u16>) -> Vec<Finding> {
-    let warning = |found, hint| Finding {
-        check: "firewall",
-        state: Severity::Warning,
-        found,
-        cure: Some(hint),
-    };
+    let warning = |found: String, hint: String| super::checks::warning("firewall", found, &hint);
     let has = |listing: &str, wanted: &str| listing.lines().any(|line| line == wanted);
     let accepts = |listing: &str, chain: &str| {
         let mut rules = listing.lines().filter(|line| line.starts_with(&format!("-A {chain} ")));

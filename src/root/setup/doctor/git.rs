@@ -1,13 +1,9 @@
 //! Reports the missing programs of deployments from git.
 
-use super::checks::{Finding, Severity};
+use super::checks::{Finding, warning};
 
 pub(super) fn finding() -> Option<Finding> {
     let (missing, _) = crate::setup::git::missing().next()?;
-    Some(Finding {
-        check: "git",
-        state: Severity::Warning,
-        found: format!("`{missing}` is not installed; deployments and artifacts from git need it"),
-        cure: Some("apt install git openssh-client".to_owned()),
-    })
+    let found = format!("`{missing}` is not installed; deployments and artifacts from git need it");
+    Some(warning("git", found, "apt install git openssh-client"))
 }

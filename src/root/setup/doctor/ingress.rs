@@ -11,7 +11,7 @@ use stead_proxy::Proxy;
 use stead_routes::table::EntryPoint;
 use stead_routes::udp::{HTTP3_SUFFIX, UdpEntryPoint};
 
-use super::checks::{Finding, Severity};
+use super::checks::{Finding, good, warning};
 use super::{exposure, firewall};
 
 const CHECK: &str = "ingress";
@@ -34,11 +34,11 @@ pub(super) fn findings(config: &Config, paths: &[PathBuf]) -> Vec<Finding> {
     }
     if bound.is_empty() {
         let found = "the proxy does not run; it starts with the first route that has a free port";
-        findings.insert(0, finding(found.to_owned(), None));
+        findings.insert(0, good(CHECK, found));
         return findings;
     }
     let ports: Vec<String> = bound.iter().map(|(port, protocol)| label(*port, *protocol)).collect();
-    findings.insert(0, finding(format!("the proxy listens on {}", ports.join(", ")), None));
+    findings.insert(0, good(CHECK, format!("the proxy listens on {}", ports.join(", "))));
     findings.extend(closed_ports(&bound));
     findings
 }
@@ -63,11 +63,6 @@ pub(super) fn has_port(config: &Config, port: u16) -> bool {
 
 fn is_running(config: &Config) -> bool {
     Proxy::new(config.data_dir.join(stead_ingress::feature::DIR), "").exists()
-}
-
-fn finding(found: String, cure: Option<String>) -> Finding {
-    let state = if cure.is_some() { Severity::Warning } else { Severity::Good };
-    Finding { check: CHECK, state, found, cure }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -97,7 +92,7 @@ fn conflict(entry: &EntryPoint, protocol: Protocol, owner: &str, is_running: boo
         Some(name) => format!("stop it, or set `http3 = false` in the entry point `{name}`"),
         None => format!("stop it, or give the entry point `{}` another address", entry.name),
     };
-    finding(found, is_running.then_some(cure))
+    if is_running { warning(CHECK, found, &cure) } else { good(CHECK, found) }
 }
 
 fn closed_ports(ports: &[(u16, Protocol)]) -> Vec<Finding> {
@@ -108,14 +103,14 @@ fn closed_ports(ports: &[(u16, Protocol)]) -> Vec<Finding> {
         let name = label(port, protocol);
         if listings.iter().any(|listing| ufw_blocks(listing, port, protocol)) {
             let cure = format!("run `ufw allow {port}/{protocol}`");
-            findings.push(finding(format!("ufw drops connections to port {name}"), Some(cure)));
+            findings.push(warning(CHECK, format!("ufw drops connections to port {name}"), &cure));
         }
         if has_firewalld && !firewalld_admits(port, protocol) {
             let found = format!("firewalld's default zone drops connections to port {name}");
             let cure = format!(
                 "run `firewall-cmd --permanent --add-port={port}/{protocol}` and `firewall-cmd --reload`"
             );
-            findings.push(finding(found, Some(cure)));
+            findings.push(warning(CHECK, found, &cure));
         }
     }
     findings

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde::Deserialize;
+use stead_api_client::v1;
 use stead_config::{Config, admin_socket};
 
 use super::checks::{Finding, Severity, warning};
@@ -14,15 +14,6 @@ use crate::agent::doctor::TIMEOUT_SECS;
 use crate::setup::plan::CONFIG_DIR;
 
 const HINT: &str = "run `sudo stead doctor`";
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Reported {
-    check: String,
-    state: String,
-    found: String,
-    cure: Option<String>,
-}
 
 /// Returns the findings of the agent that uses the configuration at `path`, or else those that need
 /// no privileges.
@@ -63,16 +54,15 @@ pub(super) fn is_denied(error: &anyhow::Error) -> bool {
 fn request(socket: &Path) -> anyhow::Result<Option<Vec<Finding>>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let timeout = Duration::from_secs(TIMEOUT_SECS.into());
-    let reported: Option<Vec<Reported>> =
-        runtime.block_on(maintenance::get_within(socket, "/v1/agent/doctor", timeout))?;
-    let finding = |Reported { check, state, found, cure }| {
+    let reported = runtime.block_on(maintenance::get_within(socket, v1::doctor(), timeout))?;
+    let finding = |stead_view::Finding { check, state, found, fix }| {
         let state = match state.as_str() {
             "good" => Severity::Good,
             "warning" => Severity::Warning,
             _ => Severity::Bad,
         };
         // The command exits after it has printed the findings.
-        Finding { check: check.leak(), state, found, cure }
+        Finding { check: check.leak(), state, found, cure: (!fix.is_empty()).then_some(fix) }
     };
     Ok(reported.map(|all| all.into_iter().map(finding).collect()))
 }

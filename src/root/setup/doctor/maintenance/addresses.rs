@@ -2,10 +2,9 @@
 
 use stead_view::{IngressAddress, IngressAddresses, IngressRoute};
 
-use super::{Finding, bad, good, names, warning};
+use super::{Finding, bad, good, hinted, names, warning};
 
 pub(super) const CHECK: &str = "public address";
-pub(super) const PATH: &str = "/v1/ingress/addresses?check=true&brief=true&namespace=*";
 
 pub(super) fn findings(all: &IngressAddresses) -> Vec<Finding> {
     let mut findings: Vec<Finding> = all.addresses.iter().map(of_address).collect();
@@ -20,8 +19,7 @@ pub(super) fn findings(all: &IngressAddresses) -> Vec<Finding> {
 
 fn of_address(address: &IngressAddress) -> Finding {
     let IngressAddress { name, node_name, explanation, .. } = address;
-    let plain = (explanation.as_str(), "see `stead ingress address list`");
-    let (cause, hint) = explanation.split_once("; hint: ").unwrap_or(plain);
+    let (cause, hint) = hinted(explanation, "see `stead ingress address list`");
     if address.status == IngressRoute::FAILED {
         return bad(CHECK, format!("{name} cannot follow a healthy node: {cause}"), hint);
     }

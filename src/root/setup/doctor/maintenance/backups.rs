@@ -5,7 +5,7 @@
 use stead_view::status::BackupItemStatus;
 use stead_view::{BackupItem, BackupStatus};
 
-use super::{Finding, age, bad, good, names, warning};
+use super::{Finding, age, bad, good, hinted, names, warning};
 
 pub(super) const CHECK: &str = "backups";
 
@@ -28,10 +28,8 @@ pub(super) fn findings(status: &BackupStatus, now: i64) -> Vec<Finding> {
     }
     let mut findings = Vec::new();
     for problem in status.problems(now / NANOS_PER_SEC) {
-        let (found, hint) = (problem.text(), problem.hint);
-        let finding =
-            if problem.is_severe { bad(CHECK, found, hint) } else { warning(CHECK, found, hint) };
-        findings.push(finding);
+        let finding = if problem.is_severe { bad } else { warning };
+        findings.push(finding(CHECK, problem.text(), &problem.hint));
     }
     if findings.is_empty() {
         let target = &status.config.target;
@@ -51,8 +49,7 @@ pub(super) fn findings(status: &BackupStatus, now: i64) -> Vec<Finding> {
         findings.push(warning(CHECK, format!("the backups do not cover {skipped}"), hint));
     }
     for text in &status.warnings {
-        let default = (text.as_str(), "see docs/guides/backups.md");
-        let (found, hint) = text.split_once("; hint: ").unwrap_or(default);
+        let (found, hint) = hinted(text, "see docs/guides/backups.md");
         findings.push(warning(CHECK, found, hint));
     }
     findings

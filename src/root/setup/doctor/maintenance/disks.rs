@@ -3,43 +3,36 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use serde_json::Value;
 use stead_backup::target::unmounted_disk;
 use stead_sys::tasks::blocking;
-use stead_view::BackupOverview;
+use stead_view::{Allocation, BackupOverview, TaskState};
 
-use super::{Finding, TIMEOUT, backups, bad, names, warning};
+use super::{Finding, TIMEOUT, backups, bad, hinted, names, warning};
 
 pub(super) const CHECK: &str = "task data";
 const WAIT_EVENT: &str = "Missing Data";
 /// Types of the task events that start or end a wait.
 const EVENTS: [&str; 4] = [WAIT_EVENT, "Driver", "Driver Failure", "Started"];
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
 /// Returns the cause and its fix if the task with this state waits for its data.
-fn wait(state: &Value) -> Option<&str> {
-    let event = state["Events"].as_array()?.iter().rfind(|it| EVENTS.contains(&text(&it["Type"])));
-    let event = event.filter(|it| it["Type"] == WAIT_EVENT && state["State"] != "dead")?;
-    Some(text(&event["DisplayMessage"]).split_once(": ")?.1)
+fn wait(state: &TaskState) -> Option<&str> {
+    let event = state.events.iter().rfind(|it| EVENTS.contains(&it.kind.as_str()));
+    let event = event.filter(|it| it.kind == WAIT_EVENT && state.state != "dead")?;
+    Some(event.display_message.split_once(": ")?.1)
 }
 
 /// Returns one finding for each node and cause in a list of allocations.
-pub(super) fn of_tasks(allocs: &Value) -> Vec<Finding> {
+pub(super) fn of_tasks(allocs: &[Allocation]) -> Vec<Finding> {
     let mut waiting = BTreeMap::<_, Vec<String>>::new();
-    let is_live = |it: &&Value| matches!(text(&it["ClientStatus"]), "pending" | "running");
-    for alloc in allocs.as_array().into_iter().flatten().filter(is_live) {
-        for (task, state) in alloc["TaskStates"].as_object().into_iter().flatten() {
+    for alloc in allocs.iter().filter(|it| matches!(&*it.client_status, "pending" | "running")) {
+        for (task, state) in &alloc.task_states {
             let Some(problem) = wait(state) else { continue };
-            let name = format!("`{}/{task}`", text(&alloc["JobID"]));
-            waiting.entry((text(&alloc["NodeName"]), problem)).or_default().push(name);
+            let name = format!("`{}/{task}`", alloc.job_id);
+            waiting.entry((&alloc.node_name, problem)).or_default().push(name);
         }
     }
     let findings = waiting.into_iter().map(|((node, problem), tasks)| {
-        let default = (problem, "see docs/concepts/volumes.md");
-        let (cause, hint) = problem.split_once("; hint: ").unwrap_or(default);
+        let (cause, hint) = hinted(problem, "see docs/concepts/volumes.md");
         let tasks = names(tasks.into_iter()).unwrap_or_default();
         bad(CHECK, format!("{tasks} cannot start on {node}: {cause}"), hint)
     });

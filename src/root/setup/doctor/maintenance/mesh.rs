@@ -30,7 +30,7 @@ pub(super) fn findings(node: &MeshNode) -> Vec<Finding> {
     }
     if audit::iptables_listings().iter().any(|listing| ufw_blocks_link(listing)) {
         let hint = format!("run `ufw allow in on {LINK}` and `ufw route allow in on {LINK}`");
-        findings.push(warning(CHECK, "ufw has no rule for the traffic of other nodes", hint));
+        findings.push(warning(CHECK, "ufw has no rule for the traffic of other nodes", &hint));
     }
     findings
 }

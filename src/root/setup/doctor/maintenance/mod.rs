@@ -3,9 +3,7 @@
 mod addresses;
 mod alerts;
 mod backups;
-mod clocks;
 mod disks;
-mod drift;
 mod mesh;
 mod outages;
 mod routes;
@@ -16,21 +14,25 @@ mod updates;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::ensure;
 use serde::de::DeserializeOwned;
+use stead_api_client::{Call, v1};
 use stead_config::Config;
 use stead_reach::summary as reach;
 use stead_sys::clock;
-use stead_view::BackupOverview;
-use tokio::net::UnixStream;
+use stead_upgrade::socket::{Socket, SocketError};
 
-use super::checks::{Finding, Severity};
+use super::checks::{Finding, Severity, bad, good, warning};
 
 /// Time that the leader has to respond.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 /// Maximum number of names in one finding.
 const MAX_NAMES: usize = 5;
+const CLOCK_HINT: &str =
+    "on that host, run `timedatectl set-ntp true` and `timedatectl set-local-rtc false`";
+/// For changes to the host's network that the agent cannot repair for good.
+const DRIFT_HINT: &str = "change the program that causes it, such as a firewall, VPN, network \
+    manager or file in /etc/sysctl.d; `ip monitor` and `nft monitor` show its changes";
 
 /// Returns nothing if the agent is not running, or if it may not read the cluster's status.
 pub(super) fn findings(config: &Config) -> Vec<Finding> {
@@ -40,53 +42,53 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     };
     let (backups, allocs, updates, copies, alerts, tunnel) = runtime.block_on(async {
         tokio::join!(
-            get::<BackupOverview>(&socket, "/v1/backup/status"),
-            get::<serde_json::Value>(&socket, "/v1/allocations?namespace=*"),
-            get(&socket, "/v1/updates?namespace=*"),
-            get::<Vec<stead_view::Standby>>(&socket, "/v1/standby?namespace=*"),
-            get(&socket, "/v1/alerts"),
+            get(&socket, v1::backup_status()),
+            get(&socket, v1::allocs().namespace("*")),
+            get(&socket, v1::updates().namespace("*")),
+            get(&socket, v1::standbys().namespace("*")),
+            get(&socket, v1::alerts()),
             async {
-                if config.client.is_some() {
-                    get(&socket, "/v1/client/mesh").await
-                } else {
-                    Ok(None)
-                }
+                if config.client.is_some() { get(&socket, v1::node_mesh()).await } else { Ok(None) }
             },
         )
     });
     let now = clock::unix_nanos();
+    let faults = |check, call: Call<Vec<String>>, hint: &str| {
+        let all = runtime.block_on(get(&socket, call));
+        evaluate(check, all, |all| all.iter().map(|it| warning(check, it, hint)).collect())
+    };
     let mut findings = evaluate(backups::CHECK, backups, |it| {
         let mut all = runtime.block_on(disks::of_targets(it));
         let (is_available, past) = (all.is_empty(), backups::findings(&it.status, now));
         all.extend(past.into_iter().filter(|it| is_available || it.state != Severity::Good));
         all
     });
-    findings.extend(allocs.iter().flatten().filter_map(sleep::finding));
-    findings.extend(evaluate(disks::CHECK, allocs, disks::of_tasks));
+    findings.extend(allocs.iter().flatten().filter_map(|it| sleep::finding(it)));
+    findings.extend(evaluate(disks::CHECK, allocs, |it| disks::of_tasks(it)));
     findings.extend(evaluate(updates::CHECK, updates, |it| updates::findings(it, now)));
     // Without a leader, this would only wait for another timeout.
     let has_leader = alerts.is_ok();
     if has_leader {
-        let faults = runtime.block_on(get::<Vec<String>>(&socket, "/v1/alerts/clocks"));
-        findings.extend(evaluate(clocks::CHECK, faults, |it| clocks::findings(it)));
-        let all = runtime.block_on(get(&socket, addresses::PATH));
+        findings.extend(faults("cluster clocks", v1::clock_faults(), CLOCK_HINT));
+        let call = v1::addresses().with("check", "true").with("brief", "true").namespace("*");
+        let all = runtime.block_on(get(&socket, call));
         findings.extend(evaluate(addresses::CHECK, all, addresses::findings));
-        let status = runtime.block_on(get(&socket, routes::PATH));
+        let status = runtime.block_on(get(&socket, v1::ingress().namespace("*").read_as()));
         findings.extend(evaluate(routes::CHECK, status, routes::findings));
-        let health = runtime.block_on(get(&socket, outages::HEALTH_PATH));
+        let health = runtime.block_on(get(&socket, v1::cluster_health()));
         findings.extend(evaluate(outages::SERVERS, health, outages::of_servers));
-        let past = runtime.block_on(get::<Vec<stead_view::Failover>>(&socket, "/v1/failovers"));
+        let past = runtime.block_on(get(&socket, v1::failovers()));
         findings.extend(evaluate(outages::FAILOVER, past, |it| outages::of_failovers(it, now)));
     }
     findings.extend(evaluate(standby::CHECK, copies, |it| standby::findings(it)));
     findings.extend(evaluate(alerts::CHECK, alerts, alerts::findings));
     findings.extend(evaluate(mesh::CHECK, tunnel, mesh::findings));
     if config.client.is_some() {
-        let faults = runtime.block_on(get::<Vec<String>>(&socket, "/v1/client/alerts/network"));
-        findings.extend(evaluate(drift::CHECK, faults, |it| drift::findings(it)));
+        findings.extend(faults("host network", v1::network_faults(), DRIFT_HINT));
     }
     if has_leader {
-        let apps = runtime.block_on(get_within::<Vec<_>>(&socket, reach::PATH, reach::TIMEOUT));
+        let apps =
+            runtime.block_on(get_within(&socket, v1::reach().namespace("*"), reach::TIMEOUT));
         findings.extend(evaluate("reach", apps, |it| {
             reach::lines(it).into_iter().map(|line| good("reach", line)).collect()
         }));
@@ -111,38 +113,26 @@ fn evaluate<T>(
 }
 
 /// Returns `None` if no agent listens, or if it denies the request or lacks the route.
-async fn get<T: DeserializeOwned>(socket: &Path, path: &str) -> anyhow::Result<Option<T>> {
-    get_within(socket, path, TIMEOUT).await
+async fn get<T: DeserializeOwned>(socket: &Path, call: Call<T>) -> anyhow::Result<Option<T>> {
+    get_within(socket, call, TIMEOUT).await
 }
 
 /// Like [`get`], with another timeout.
 pub(super) async fn get_within<T: DeserializeOwned>(
     socket: &Path,
-    path: &str,
+    call: Call<T>,
     timeout: Duration,
 ) -> anyhow::Result<Option<T>> {
-    let Ok(stream) = UnixStream::connect(socket).await else { return Ok(None) };
-    let (status, body) =
-        stead_upgrade::socket::get(stream, path, MAX_RESPONSE_BYTES, timeout).await?;
-    if matches!(status.as_u16(), 403 | 404) {
-        return Ok(None);
+    match call.send(&Socket::new(socket, MAX_RESPONSE_BYTES, timeout)).await {
+        Err(SocketError::Connect(_) | SocketError::Status(403 | 404, _)) => Ok(None),
+        result => Ok(Some(result?)),
     }
-    // That route reports an unhealthy server with this status.
-    let is_report = path == outages::HEALTH_PATH && status.as_u16() == 429;
-    ensure!(status.is_success() || is_report, "{}", String::from_utf8_lossy(&body).trim());
-    Ok(Some(serde_json::from_slice::<T>(&body)?))
 }
 
-fn good(check: &'static str, found: impl Into<String>) -> Finding {
-    Finding { check, state: Severity::Good, found: found.into(), cure: None }
-}
-
-fn warning(check: &'static str, found: impl Into<String>, hint: impl Into<String>) -> Finding {
-    Finding { check, state: Severity::Warning, found: found.into(), cure: Some(hint.into()) }
-}
-
-fn bad(check: &'static str, found: impl Into<String>, hint: impl Into<String>) -> Finding {
-    Finding { state: Severity::Bad, ..warning(check, found, hint) }
+/// Splits an error into its cause and its hint, or else `default`.
+fn hinted<'a>(text: &'a str, default: &'a str) -> (&'a str, &'a str) {
+    let (cause, hint) = stead_sys::error::split_hint(text);
+    (cause, hint.unwrap_or(default))
 }
 
 /// Joins the first few distinct names. Returns `None` if there are none.

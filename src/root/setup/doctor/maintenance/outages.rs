@@ -8,7 +8,6 @@ use super::{Finding, age, names, warning};
 
 pub(super) const SERVERS: &str = "servers";
 pub(super) const FAILOVER: &str = "failover";
-pub(super) const HEALTH_PATH: &str = "/v1/operator/autopilot/health";
 const SECOND: i64 = 1_000_000_000;
 /// Time for which a failover is reported, unless it still waits for a node.
 const RECENT: i64 = 24 * 3600 * SECOND;
@@ -35,7 +34,7 @@ pub(super) fn of_failovers(all: &[Failover], now: i64) -> Vec<Finding> {
             );
             let hint =
                 format!("once {from} is up, `stead trash list` shows its data with those writes");
-            findings.push(warning(FAILOVER, found, hint));
+            findings.push(warning(FAILOVER, found, &hint));
         }
     }
     findings

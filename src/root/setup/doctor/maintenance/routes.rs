@@ -2,10 +2,9 @@
 
 use stead_view::{IngressRoute, IngressStatus};
 
-use super::{Finding, warning};
+use super::{Finding, hinted, warning};
 
 pub(super) const CHECK: &str = "routes";
-pub(super) const PATH: &str = "/v1/ingress/status?namespace=*";
 const MAX_FINDINGS: usize = 10;
 const SEE_STATUS: &str = "see `stead ingress status -namespace '*'`";
 
@@ -29,7 +28,7 @@ pub(super) fn findings(status: &IngressStatus) -> Vec<Finding> {
 
 fn finding(text: &str) -> Finding {
     let text = stead_sys::text::escape_controls(text, &[]);
-    let (cause, hint) = text.split_once("; hint: ").unwrap_or((&*text, SEE_STATUS));
+    let (cause, hint) = hinted(&text, SEE_STATUS);
     warning(CHECK, cause, hint)
 }
 

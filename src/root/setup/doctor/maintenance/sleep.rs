@@ -2,16 +2,15 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use serde_json::Value;
 use stead_model::sleep::DESCRIPTION;
+use stead_view::Allocation;
 
 use super::{Finding, good, names};
 
 /// Reads a list of allocations.
-pub(super) fn finding(allocs: &Value) -> Option<Finding> {
+pub(super) fn finding(allocs: &[Allocation]) -> Option<Finding> {
     let sleeps =
-        |it: &&Value| it["ClientStatus"] == "running" && it["ClientDescription"] == DESCRIPTION;
-    let jobs = allocs.as_array()?.iter().filter(sleeps).filter_map(|it| it["JobID"].as_str());
-    let jobs = names(jobs.map(|id| format!("`{id}`")))?;
+        |it: &&Allocation| it.client_status == "running" && it.client_description == DESCRIPTION;
+    let jobs = names(allocs.iter().filter(sleeps).map(|it| format!("`{}`", it.job_id)))?;
     Some(good("sleep", format!("sleeping until the next request: {jobs}")))
 }

@@ -4,7 +4,7 @@
 
 use stead_view::Standby;
 
-use super::{Finding, good, warning};
+use super::{Finding, good, hinted, warning};
 
 pub(super) const CHECK: &str = "standby";
 
@@ -12,10 +12,10 @@ pub(super) fn findings(copies: &[Standby]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for copy in copies {
         let (job, summary) = (&copy.job, copy.summary());
-        let (found, hint) = summary.split_once("; hint: ").unwrap_or((summary.as_str(), ""));
+        let (found, hint) = hinted(&summary, "");
         let found = format!("the copy of `{job}`: {found}");
         findings.push(if copy.has_problem() || !copy.error.is_empty() {
-            warning(CHECK, found, if hint.is_empty() { copy.hint() } else { hint.to_owned() })
+            warning(CHECK, found, &if hint.is_empty() { copy.hint() } else { hint.to_owned() })
         } else {
             good(CHECK, found)
         });
