@@ -4,6 +4,7 @@ pub(crate) mod docker;
 mod source;
 
 use serde_json::json;
+use stead_api_client::v1;
 use stead_migrate::omitted::{self, Omitted};
 use stead_migrate::{Action, ApiError, Conflicts, Plan, Reader, identify, report};
 use stead_preflight::job_check::AgentPreflight;
@@ -210,7 +211,7 @@ async fn check_destination(stead: &Client) -> Result<(), Failure> {
     if !found.map_err(unreachable)? {
         return Err(Failure::new(format!("the destination {address} is not stead")).hint(HINT));
     }
-    match stead.get("/v1/vault/config", &[]).await {
+    match stead.respond(&v1::vault_config()).await {
         Ok(_) => Ok(()),
         Err(ClientError::Status { status: 403, .. }) => {
             Err(Failure::new(format!("an import needs a management token of stead at {address}"))

@@ -5,20 +5,21 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use stead_api_client::{Call, v1};
 use stead_remote::Destination;
 use stead_remote::host::{operator, query};
 use stead_remote::payload::Payload;
 use stead_remote::rollout::{self, Role};
 use stead_sys::clock;
 use stead_view::status::NodeStatus;
-use stead_view::{AgentSelf, ClusterHealth, DataOperation, Members, NodeStub};
+use stead_view::{ClusterHealth, NodeStub};
 
 use super::install::{FORCE_VARIABLE, Target, payloads};
 use super::{confirm, failed, prompts};
-use crate::client::escape;
 use crate::connection::variable;
 use crate::exit::{Failure, Outcome};
 use crate::output::{self, row, table};
+use crate::request::decode;
 use crate::setup::Command;
 
 const MAX_HOSTS: usize = 256;
@@ -55,8 +56,9 @@ struct Cluster {
     version: String,
 }
 
-fn get<T: DeserializeOwned>(target: &mut Target, path: &str) -> Result<T, Failure> {
-    query(&mut target.staged.shell, &["api", path]).map_err(failed(&target.host))
+fn get<T: DeserializeOwned>(target: &mut Target, call: Call<T>) -> Result<T, Failure> {
+    let path = call.json().target();
+    decode(query(&mut target.staged.shell, &["api", &path]).map_err(failed(&target.host))?)
 }
 
 fn text(value: Option<&Value>) -> Option<String> {
@@ -93,7 +95,7 @@ impl Agent {
     ) -> Result<Self, Failure> {
         let mut target = Target::stage(host, payloads)?;
         target.check_upgradable()?;
-        let own: AgentSelf = get(&mut target, "/v1/agent/self").map_err(|failure| {
+        let own = get(&mut target, v1::agent()).map_err(|failure| {
             failure.hint("start that agent, or repair its host alone with `stead setup -host`")
         })?;
         for mode in ["-check", "-dry-run"] {
@@ -154,8 +156,8 @@ impl Cluster {
         Ok(Self { agents, version })
     }
 
-    fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, Failure> {
-        get(&mut self.agents[0].target, path)
+    fn get<T: DeserializeOwned>(&mut self, call: Call<T>) -> Result<T, Failure> {
+        get(&mut self.agents[0].target, call)
     }
 
     fn health(&mut self) -> Result<ClusterHealth, Failure> {
@@ -199,7 +201,7 @@ impl Cluster {
         nodes: Vec<NodeStub>,
         health: &ClusterHealth,
     ) -> Result<Vec<LeftOut>, Failure> {
-        let members: Members = self.get("/v1/agent/members")?;
+        let members = self.get(v1::members())?;
         let mut found = Vec::new();
         for member in members.members {
             let id = text(member.tags.get("id"));
@@ -216,8 +218,8 @@ impl Cluster {
             if self.agents.iter().all(|agent| agent.node_id.as_ref() != Some(&node.id))
                 && !found.iter().any(|it| it.is_server && it.name == node.name)
             {
-                let details: Value = self.get(&format!("/v1/node/{}", escape(&node.id)))?;
-                let version = text(details["Attributes"].get("stead.version")).unwrap_or_default();
+                let mut attributes = self.get(v1::node(&node.id))?.attributes;
+                let version = attributes.remove("stead.version").unwrap_or_default();
                 found.push(LeftOut { name: node.name, version, is_server: false });
             }
         }
@@ -227,7 +229,7 @@ impl Cluster {
     /// Checks that the upgrade can complete, prints its plan, and returns the members left out.
     fn plan(&mut self) -> Result<Vec<LeftOut>, Failure> {
         let health = wait(CHECK_TIMEOUT, Duration::ZERO, || self.health())?;
-        let nodes: Vec<NodeStub> = self.get("/v1/nodes")?;
+        let nodes = self.get(v1::nodes())?;
         self.check_members(&health, &nodes)?;
         for index in 0..self.agents.len() {
             wait(CHECK_TIMEOUT, Duration::ZERO, || {
@@ -264,24 +266,24 @@ impl Cluster {
     fn check_health(&mut self, index: usize) -> Result<ClusterHealth, Failure> {
         let health = self.health()?;
         let agent = &mut self.agents[index];
-        get::<Value>(&mut agent.target, "/v1/agent/health")?;
+        get(&mut agent.target, v1::agent_health())?;
         let id = agent.server_id.as_deref();
         if id.is_some() && !rollout::server(&health, id).is_some_and(|it| it.healthy) {
             return Err(agent.failure("the leader reports this server as unhealthy"));
         }
         let (server_id, node_id) = (agent.server_id.clone(), agent.node_id.clone());
         if agent.is_current && server_id.is_some() {
-            let members: Members = self.get("/v1/agent/members")?;
+            let members = self.get(v1::members())?;
             let own = members.members.iter().find(|it| text(it.tags.get("id")) == server_id);
             if own.and_then(|it| text(it.tags.get("revision"))).as_ref() != Some(&self.version) {
                 return Err(self.agents[index].failure("the cluster has not recorded its version"));
             }
         }
         if let Some(id) = node_id {
-            let nodes: Vec<NodeStub> = self.get("/v1/nodes")?;
+            let nodes = self.get(v1::nodes())?;
             // A node stays ready for a while without its agent, so a request must reach it too.
             if !nodes.iter().any(|node| node.id == id && node.status() == NodeStatus::Ready)
-                || self.get::<Value>(&format!("/v1/client/stats?node_id={}", escape(&id))).is_err()
+                || self.get(v1::host_stats().with("node_id", &id).json()).is_err()
             {
                 return Err(self.agents[index].failure("its node is not ready"));
             }
@@ -311,7 +313,7 @@ impl Cluster {
             return Ok(());
         };
         output::line(format!("Transferring the leadership to {}", successor.name));
-        let path = format!("/v1/operator/raft/transfer-leadership?id={}", escape(&successor.id));
+        let path = v1::transfer_leadership().with("id", &successor.id).target();
         operator(&mut agent.target.staged.shell, &["api", "-X", "PUT", path.as_str()])
             .map_err(failed(&agent.target.host))?;
         wait(HEALTH_TIMEOUT, Duration::ZERO, || {
@@ -326,17 +328,16 @@ impl Cluster {
         if variable(FORCE_VARIABLE).as_deref() == Some("1") {
             return Ok(());
         }
-        let is_running = |it: &Value| it["Status"] == "running";
-        let backup: Value = self.get("/v1/backup/operation").unwrap_or_default();
-        let is_busy = if let Ok(all) = self.get::<Vec<DataOperation>>("/v1/operations") {
+        let backup = self.get(v1::backup_operation()).unwrap_or_default();
+        let is_busy = if let Ok(all) = self.get(v1::operations()) {
             all.iter().any(|it| !it.stuck)
-                || (is_running(&backup) && all.iter().all(|it| backup["ID"] != it.id.as_str()))
+                || (backup.status == "running" && all.iter().all(|it| it.id != backup.id))
         } else {
             // Version 0.2.0 has no common list, and 0.1.0 has no operations.
-            let moves: Vec<Value> = self.get("/v1/moves").unwrap_or_default();
-            let updates: Value = self.get("/v1/updates?namespace=*").unwrap_or_default();
-            let updates = updates["History"].as_array().into_iter().flatten();
-            moves.iter().chain(updates).chain([&backup]).any(is_running)
+            let moves = self.get(v1::moves()).unwrap_or_default().into_iter().map(|it| it.status);
+            let updates = self.get(v1::updates().namespace("*")).unwrap_or_default().history;
+            let updates = updates.into_iter().map(|it| it.status);
+            moves.chain(updates).chain([backup.status]).any(|status| status == "running")
         };
         if is_busy {
             return Err(Failure::new("a backup, restore, move or image update is still running")

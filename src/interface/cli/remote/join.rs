@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use stead_api_client::v1;
 use stead_model::reason::Refusal;
 use stead_remote::destination::SCHEME;
 use stead_remote::host::{operator, query};
@@ -38,7 +39,7 @@ pub(crate) fn resolve(
     let Some(host) = server(args)? else { return Ok(true) };
     let mut shell = root_shell(&host)?;
     let role = if args.server { "server" } else { "client" };
-    let path = format!("/v1/operator/join-token?role={role}&ttl=1h");
+    let path = v1::create_join_token().with("role", role).with("ttl", "1h").target();
     let create = ["api", "-X", "PUT", path.as_str()];
     let mut created = query::<JoinToken>(&mut shell, &create);
     let ip = |it: &JoinToken| it.address.parse::<SocketAddr>().ok().map(|address| address.ip());

@@ -10,7 +10,7 @@ use stead_compose::{Diagnostic, Files, LoadOptions, Loaded, MemoryFiles};
 
 use super::container::Container;
 use super::survey::Inventory;
-use super::{Args, generate};
+use super::{Args, Result, generate};
 use crate::compose::Disk;
 use crate::exit::Failure;
 
@@ -36,7 +36,7 @@ pub(super) fn rejected(diagnostics: &[Diagnostic]) -> String {
 /// Returns the paths in a label of the newest container, which the last `up` has created.
 pub(super) fn labelled(containers: &[Container], key: &str) -> Vec<PathBuf> {
     let services = containers.iter().filter(|it| it.is_service());
-    let Some(newest) = services.max_by_key(|it| it.json["Created"].as_str()) else {
+    let Some(newest) = services.max_by_key(|it| &it.created) else {
         return Vec::new();
     };
     let paths = newest.label(key).split(',').filter(|path| !path.is_empty());
@@ -49,7 +49,7 @@ impl Source {
         docker: &Inventory,
         name: &str,
         containers: Vec<Container>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self> {
         let directory = std::env::current_dir().map_err(|error| {
             Failure::with_context("failed to get the current directory", &error)
         })?;

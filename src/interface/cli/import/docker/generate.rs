@@ -5,10 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use serde::Serialize;
 use serde_json::{Value, json};
 use stead_sys::escape::DotenvValue;
 
-use super::container::{Container, entries, environment, is_anonymous, items, text};
+use super::container::{Container, environment, is_anonymous};
+use super::inspect::{Device, DeviceRequest, HostConfig, LogConfig, Pool};
 use super::survey::Inventory;
 
 pub(super) const FILE: &str = "compose.yaml";
@@ -51,27 +53,26 @@ const HOST_KEYS: &[(&str, &str)] = &[
 const DROPPED_FIELDS: &str = "Annotations BlkioDeviceReadBps BlkioDeviceReadIOps \
     BlkioDeviceWriteBps BlkioDeviceWriteIOps BlkioWeight BlkioWeightDevice CgroupParent \
     CpuRealtimePeriod CpuRealtimeRuntime CpusetMems MemorySwappiness OomKillDisable StorageOpt";
-const DEFAULT_SHM_BYTES: u64 = 64 << 20;
+const DEFAULT_SHM_BYTES: i64 = 64 << 20;
 
 /// Sets a key, unless the value is empty, false or 0.
-fn set(object: &mut Value, key: &str, value: Value) {
-    if ![json!(null), json!(false), json!(0), json!(""), json!([]), json!({})].contains(&value) {
+fn set(object: &mut Value, key: &str, value: impl Serialize) {
+    let value = json!(value);
+    if is_set(&value) {
         object[key] = value;
     }
 }
 
+fn is_set(value: &Value) -> bool {
+    ![json!(null), json!(false), json!(0), json!(""), json!([]), json!({})].contains(value)
+}
+
 /// Returns the container's settings that [`files`] leaves out.
-pub(super) fn dropped(container: &Container) -> Vec<String> {
-    let mut found = json!({});
-    for field in DROPPED_FIELDS.split(' ') {
-        set(&mut found, field, container.host(field).clone());
-    }
+pub(super) fn dropped(container: &Container) -> Vec<&str> {
+    let found = DROPPED_FIELDS.split(' ').filter(|it| is_set(&container.json["HostConfig"][it]));
     // Docker's default is twice the memory, or -1 on a host that cannot limit swap.
-    let (memory, swap) = (container.host("Memory").as_u64(), container.host("MemorySwap").as_u64());
-    if swap != memory.map(|bytes| bytes.saturating_mul(2)) {
-        set(&mut found, "MemorySwap", json!(swap));
-    }
-    entries(&found).map(|(field, _)| field.clone()).collect()
+    let (memory, swap) = (container.host.memory, container.host.memory_swap);
+    found.chain((swap > 0 && swap != memory.saturating_mul(2)).then_some("MemorySwap")).collect()
 }
 
 /// Returns the project's files by name. Variables go to env files, which keeps them out of the job.
@@ -108,21 +109,17 @@ pub(super) fn files(name: &str, all: &[Container], docker: &Inventory) -> BTreeM
 
 /// Returns the container's name for its image if that still refers to it, and else a new one.
 fn image_name(container: &Container) -> String {
-    let name = text(container.config("Image"));
-    let tags = items(&container.image["RepoTags"]);
-    if name.contains('@') || tags.iter().any(|tag| super::drift::is_same_image(text(tag), name)) {
+    let (name, tags) = (container.config.image.as_str(), &container.image.repo_tags);
+    if name.contains('@') || tags.iter().any(|tag| super::drift::is_same_image(tag, name)) {
         return name.to_owned();
     }
-    format!(
-        "localhost/imported:{:.12}",
-        text(&container.json["Image"]).trim_start_matches("sha256:")
-    )
+    format!("localhost/imported:{:.12}", container.image_id.trim_start_matches("sha256:"))
 }
 
 /// A name that an env file cannot have, such as `Logging:Level`, goes to the service instead.
 fn env_file(container: &Container, service: &mut Value) -> String {
-    let (inherited, mut file) = (environment(&container.image), String::new());
-    for (name, value) in environment(&container.json) {
+    let (inherited, mut file) = (environment(&container.image.config), String::new());
+    for (name, value) in environment(&container.config) {
         if inherited.get(name) == Some(&value) {
             continue;
         }
@@ -136,39 +133,38 @@ fn env_file(container: &Container, service: &mut Value) -> String {
 }
 
 fn process(container: &Container, service: &mut Value) {
-    let image = &container.image["Config"];
-    let is_own = |field: &str| *container.config(field) != image[field];
+    let (config, json, image) = (&container.config, &container.json["Config"], &container.image);
+    let is_own = |field: &str| json[field] != image.json["Config"][field];
     for (field, key) in CONFIG_KEYS.into_iter().filter(|(field, _)| is_own(field)) {
-        set(service, key, container.config(field).clone());
+        set(service, key, &json[field]);
     }
     if is_own("Entrypoint") {
-        service["entrypoint"] = items(container.config("Entrypoint")).into();
+        service["entrypoint"] = json!(config.entrypoint);
     }
     if is_own("Entrypoint") || is_own("Cmd") {
-        service["command"] = items(container.config("Cmd")).into();
+        service["command"] = json!(config.cmd);
     }
-    if let Some(seconds) = container.config("StopTimeout").as_u64() {
+    if let Some(seconds @ 0..) = config.stop_timeout {
         service["stop_grace_period"] = format!("{seconds}s").into();
     }
-    for (name, value) in entries(container.config("Labels")) {
-        if image["Labels"][name] != *value && !name.starts_with("com.docker.compose.") {
-            service["labels"][name] = value.clone();
+    for (name, value) in &config.labels {
+        if image.config.labels.get(name) != Some(value) && !name.starts_with("com.docker.compose.")
+        {
+            service["labels"][name] = json!(value);
         }
     }
     if is_own("Healthcheck") {
-        let (check, mut keys) = (container.config("Healthcheck"), json!({}));
-        set(&mut keys, "test", check["Test"].clone());
-        set(&mut keys, "retries", check["Retries"].clone());
+        let (check, mut keys) = (&config.healthcheck, json!({}));
+        set(&mut keys, "test", &check.test);
+        set(&mut keys, "retries", check.retries);
         let times = [
-            ("Interval", "interval"),
-            ("Timeout", "timeout"),
-            ("StartPeriod", "start_period"),
-            ("StartInterval", "start_interval"),
+            (check.interval, "interval"),
+            (check.timeout, "timeout"),
+            (check.start_period, "start_period"),
+            (check.start_interval, "start_interval"),
         ];
-        for (field, key) in times {
-            if let Some(nanos) = check[field].as_i64().filter(|nanos| *nanos > 0) {
-                keys[key] = stead_model::duration::format(stead_model::Nanos(nanos)).into();
-            }
+        for (nanos, key) in times.into_iter().filter(|(nanos, _)| *nanos > 0) {
+            keys[key] = stead_model::duration::format(stead_model::Nanos(nanos)).into();
         }
         set(service, "healthcheck", keys);
     }
@@ -176,60 +172,54 @@ fn process(container: &Container, service: &mut Value) {
 
 fn host(container: &Container, service: &mut Value) {
     for (field, key) in HOST_KEYS {
-        set(service, key, container.host(field).clone());
+        set(service, key, &container.json["HostConfig"][field]);
     }
-    let policy = container.host("RestartPolicy");
-    match (text(&policy["Name"]), policy["MaximumRetryCount"].as_u64()) {
+    let host = &container.host;
+    match (host.restart_policy.name.as_str(), host.restart_policy.maximum_retry_count) {
         ("" | "no", _) => {}
-        (name, Some(count @ 1..)) => service["restart"] = format!("{name}:{count}").into(),
+        (name, count @ 1..) => service["restart"] = format!("{name}:{count}").into(),
         (name, _) => service["restart"] = name.into(),
     }
-    if let Some(nanos) = container.host("NanoCpus").as_f64().filter(|nanos| *nanos > 0.0) {
-        service["cpus"] = json!(nanos / 1e9);
+    if host.nano_cpus > 0.0 {
+        service["cpus"] = json!(host.nano_cpus / 1e9);
     }
-    if *container.host("ShmSize") != DEFAULT_SHM_BYTES {
-        set(service, "shm_size", container.host("ShmSize").clone());
+    if host.shm_size != DEFAULT_SHM_BYTES {
+        set(service, "shm_size", host.shm_size);
     }
-    if !text(container.host("Runtime")).contains("runc") {
-        set(service, "runtime", container.host("Runtime").clone());
+    if !host.runtime.contains("runc") {
+        set(service, "runtime", &host.runtime);
     }
-    for limit in items(container.host("Ulimits")) {
-        service["ulimits"][text(&limit["Name"])] =
-            json!({ "soft": limit["Soft"], "hard": limit["Hard"] });
+    for limit in &host.ulimits {
+        service["ulimits"][&limit.name] = json!({ "soft": limit.soft, "hard": limit.hard });
     }
-    let fields = ["PathOnHost", "PathInContainer", "CgroupPermissions"];
-    let device = |it: &Value| fields.map(|field| text(&it[field])).join(":");
-    let (cdi, gpus): (Vec<&Value>, Vec<&Value>) =
-        items(container.host("DeviceRequests")).iter().partition(|it| it["Driver"] == "cdi");
-    let cdi = cdi.into_iter().flat_map(|it| items(&it["DeviceIDs"])).map(|it| text(it).to_owned());
-    set(
-        service,
-        "devices",
-        items(container.host("Devices")).iter().map(device).chain(cdi).collect(),
-    );
-    let gpu = |request: &Value| {
+    let device =
+        |it: &Device| [&*it.path_on_host, &it.path_in_container, &it.cgroup_permissions].join(":");
+    let (cdi, gpus) = host.device_requests.iter().partition::<Vec<_>, _>(|it| it.driver == "cdi");
+    let cdi = cdi.into_iter().flat_map(|it| it.device_ids.clone());
+    set(service, "devices", host.devices.iter().map(device).chain(cdi).collect::<Value>());
+    let gpu = |request: &DeviceRequest| {
         let mut gpu = json!({});
-        set(&mut gpu, "driver", request["Driver"].clone());
-        set(&mut gpu, "count", request["Count"].clone());
-        set(&mut gpu, "device_ids", request["DeviceIDs"].clone());
-        set(&mut gpu, "capabilities", request["Capabilities"][0].clone());
+        set(&mut gpu, "driver", &request.driver);
+        set(&mut gpu, "count", request.count);
+        set(&mut gpu, "device_ids", &request.device_ids);
+        set(&mut gpu, "capabilities", request.capabilities.first());
         gpu
     };
-    set(service, "gpus", gpus.into_iter().map(gpu).collect());
-    let log = container.host("LogConfig");
-    if !matches!(text(&log["Type"]), "" | "json-file") || entries(&log["Config"]).next().is_some() {
-        service["logging"] = json!({ "driver": log["Type"], "options": log["Config"] });
+    set(service, "gpus", gpus.into_iter().map(gpu).collect::<Value>());
+    let LogConfig { driver, config } = &host.log_config;
+    if !matches!(driver.as_str(), "" | "json-file") || config.iter().any(|it| !it.is_empty()) {
+        service["logging"] = json!({ "driver": driver, "options": config });
     }
 }
 
 /// Adds the shared namespaces and the dependencies.
 fn relations(container: &Container, all: &[Container], service: &mut Value) {
-    for (field, key) in [("NetworkMode", "network_mode"), ("PidMode", "pid"), ("IpcMode", "ipc")] {
-        let mode = container.host(field);
+    let HostConfig { network_mode, pid_mode, ipc_mode, .. } = &container.host;
+    for (mode, key) in [(network_mode, "network_mode"), (pid_mode, "pid"), (ipc_mode, "ipc")] {
         if let Some(owner) = all.iter().find(|it| it.is_target_of(mode)) {
             service[key] = format!("service:{}", owner.service()).into();
-        } else if matches!(text(mode), "host" | "none") || text(mode).starts_with("container:") {
-            service[key] = mode.clone();
+        } else if matches!(mode.as_str(), "host" | "none") || mode.starts_with("container:") {
+            service[key] = json!(mode);
         }
     }
     for dependency in container.label("depends_on").split(',') {
@@ -242,66 +232,59 @@ fn relations(container: &Container, all: &[Container], service: &mut Value) {
 }
 
 fn networks(container: &Container, docker: &Inventory, service: &mut Value, root: &mut Value) {
-    let is_generated = |name: &str| name.len() == 12 && container.id().starts_with(name);
-    if !is_generated(text(container.config("Hostname"))) && container.host("UTSMode") != "host" {
-        set(service, "hostname", container.config("Hostname").clone());
+    let is_generated = |name: &str| name.len() == 12 && container.id.starts_with(name);
+    if !is_generated(&container.config.hostname) && container.host.uts_mode != "host" {
+        set(service, "hostname", &container.config.hostname);
     }
-    set(service, "ports", ports(container).into());
+    set(service, "ports", ports(container));
     for (name, endpoint) in container.networks() {
         let mut member = json!({});
-        let aliases = items(&endpoint["Aliases"]).iter().map(text);
         let implied = [container.name(), container.service()];
-        set(
-            &mut member,
-            "aliases",
-            aliases.filter(|it| !is_generated(it) && !implied.contains(it)).collect(),
-        );
-        set(&mut member, "ipv4_address", endpoint["IPAMConfig"]["IPv4Address"].clone());
-        set(&mut member, "ipv6_address", endpoint["IPAMConfig"]["IPv6Address"].clone());
+        let is_own = |it: &&String| !is_generated(it) && !implied.contains(&it.as_str());
+        set(&mut member, "aliases", endpoint.aliases.iter().filter(is_own).collect::<Vec<_>>());
+        set(&mut member, "ipv4_address", &endpoint.ipam_config.ipv4_address);
+        set(&mut member, "ipv6_address", &endpoint.ipam_config.ipv6_address);
         let (network, declared) = (docker.network(name), &mut root["networks"][name]);
         declared["name"] = name.as_str().into();
-        set(declared, "internal", network["Internal"].clone());
-        let is_bridge = matches!(text(&network["Driver"]), "" | "bridge");
+        set(declared, "internal", network.internal);
+        let is_bridge = matches!(network.driver.as_str(), "" | "bridge");
         if !is_bridge {
-            declared["driver"] = network["Driver"].clone();
-            set(declared, "driver_opts", network["Options"].clone());
+            declared["driver"] = json!(network.driver);
+            set(declared, "driver_opts", network.options);
         }
-        if network["Driver"] == "macvlan" && !container.is_service() {
+        if network.driver == "macvlan" && !container.is_service() {
             // The LAN's router may identify the container by it.
-            set(&mut member, "mac_address", endpoint["MacAddress"].clone());
+            set(&mut member, "mac_address", &endpoint.mac_address);
         }
         if !is_bridge || member["ipv4_address"].is_string() || member["ipv6_address"].is_string() {
-            set(declared, "enable_ipv6", network["EnableIPv6"].clone());
-            declared["ipam"]["config"] =
-                items(&network["IPAM"]["Config"]).iter().map(pool).collect();
+            set(declared, "enable_ipv6", network.enable_ipv6);
+            declared["ipam"]["config"] = network.ipam.config.iter().map(pool).collect();
         }
         service["networks"][name] = member;
     }
 }
 
-fn pool(config: &Value) -> Value {
+fn pool(config: &Pool) -> Value {
     let mut keys = json!({});
-    for (field, key) in [("Subnet", "subnet"), ("Gateway", "gateway"), ("IPRange", "ip_range")] {
-        set(&mut keys, key, config[field].clone());
-    }
+    set(&mut keys, "subnet", &config.subnet);
+    set(&mut keys, "gateway", &config.gateway);
+    set(&mut keys, "ip_range", &config.ip_range);
     keys
 }
 
 fn ports(container: &Container) -> Vec<String> {
-    let (bound, mut ports) = (container.host("PortBindings"), Vec::new());
-    for (port, bindings) in entries(bound) {
-        for binding in items(bindings) {
-            let pair = format!("{}:{}", text(&binding["HostPort"]), port.trim_end_matches("/tcp"));
-            ports.push(match text(&binding["HostIp"]) {
-                "" | "0.0.0.0" | "::" => pair.trim_start_matches(':').to_owned(),
-                address if address.contains(':') => format!("[{address}]:{pair}"),
-                address => format!("{address}:{pair}"),
-            });
-        }
+    let (bound, mut ports) = (&container.host.port_bindings, Vec::new());
+    for (port, binding) in container.bindings() {
+        let pair = format!("{}:{}", binding.host_port, port.trim_end_matches("/tcp"));
+        ports.push(match binding.host_ip.as_str() {
+            "" | "0.0.0.0" | "::" => pair.trim_start_matches(':').to_owned(),
+            address if address.contains(':') => format!("[{address}]:{pair}"),
+            address => format!("{address}:{pair}"),
+        });
     }
-    if *container.host("PublishAllPorts") == true {
-        let exposed = entries(container.config("ExposedPorts")).map(|(port, _)| port);
-        ports.extend(exposed.filter(|port| bound[*port].is_null()).cloned());
+    if container.host.publish_all_ports {
+        let exposed = container.config.exposed_ports.keys();
+        ports.extend(exposed.filter(|port| bound.get(*port).is_none_or(Option::is_none)).cloned());
     }
     ports.dedup();
     ports
@@ -309,27 +292,27 @@ fn ports(container: &Container) -> Vec<String> {
 
 fn mounts(container: &Container, docker: &Inventory, service: &mut Value, root: &mut Value) {
     let mut list = Vec::new();
-    for mount in container.mounts() {
-        let (name, target) = (text(&mount["Name"]), &mount["Destination"]);
-        let mut entry = json!({ "type": mount["Type"] });
-        if mount["Type"] != "volume" {
-            set(&mut entry, "source", mount["Source"].clone());
+    for mount in &container.mounts {
+        let (name, target) = (mount.name.as_str(), &mount.destination);
+        let mut entry = json!({ "type": mount.kind });
+        if mount.kind != "volume" {
+            set(&mut entry, "source", &mount.source);
         } else if !is_anonymous(name) || docker.users(name).count() > 1 {
             entry["source"] = name.into();
             root["volumes"][name]["name"] = name.into();
-            set(&mut root["volumes"][name], "driver_opts", docker.volume(name)["Options"].clone());
+            set(&mut root["volumes"][name], "driver_opts", docker.volume(name).options);
         }
-        entry["target"] = target.clone();
-        set(&mut entry, "read_only", (mount["RW"] == false).into());
-        if !matches!(text(&mount["Propagation"]), "" | "rprivate") {
-            entry["bind"]["propagation"] = mount["Propagation"].clone();
+        entry["target"] = json!(target);
+        set(&mut entry, "read_only", !mount.rw);
+        if !matches!(mount.propagation.as_str(), "" | "rprivate") {
+            entry["bind"]["propagation"] = json!(mount.propagation);
         }
-        for given in items(container.host("Mounts")).iter().filter(|it| it["Target"] == *target) {
+        for given in container.host.mounts.iter().filter(|it| it.target == *target) {
             for (kind, key, value) in [
-                ("volume", "subpath", &given["VolumeOptions"]["Subpath"]),
-                ("volume", "nocopy", &given["VolumeOptions"]["NoCopy"]),
-                ("tmpfs", "size", &given["TmpfsOptions"]["SizeBytes"]),
-                ("tmpfs", "mode", &given["TmpfsOptions"]["Mode"]),
+                ("volume", "subpath", &given.volume_options.subpath),
+                ("volume", "nocopy", &given.volume_options.no_copy),
+                ("tmpfs", "size", &given.tmpfs_options.size_bytes),
+                ("tmpfs", "mode", &given.tmpfs_options.mode),
             ] {
                 if !value.is_null() {
                     entry[kind][key] = value.clone();
@@ -338,10 +321,8 @@ fn mounts(container: &Container, docker: &Inventory, service: &mut Value, root: 
         }
         list.push(entry);
     }
-    list.sort_by(|a, b| text(&a["target"]).cmp(text(&b["target"])));
-    set(service, "volumes", list.into());
-    let tmpfs = entries(container.host("Tmpfs")).map(|(path, options)| {
-        format!("{path}:{}", text(options)).trim_end_matches(':').to_owned()
-    });
-    set(service, "tmpfs", tmpfs.collect());
+    list.sort_by(|a, b| a["target"].as_str().cmp(&b["target"].as_str()));
+    set(service, "volumes", list);
+    let tmpfs = |(path, options)| format!("{path}:{options}").trim_end_matches(':').to_owned();
+    set(service, "tmpfs", container.host.tmpfs.iter().map(tmpfs).collect::<Value>());
 }

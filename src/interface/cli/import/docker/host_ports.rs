@@ -7,8 +7,9 @@ use stead_network::port_owner::listening;
 use stead_network::types::Protocol;
 
 use super::Context;
-use super::container::{Container, items, text};
+use super::container::Container;
 use super::files::Source;
+use super::inspect::Top;
 use super::survey::{Level, Plan};
 
 /// DHCP, SSDP, WS-Discovery, mDNS and LLMNR. They serve the local link, and containers share them.
@@ -25,7 +26,7 @@ pub(super) async fn find(
     let (mut found, started) = (BTreeSet::new(), source.started());
     for container in &source.containers {
         let service = container.service();
-        if container.host("NetworkMode") != "host" || !started.contains(service) {
+        if container.host.network_mode != "host" || !started.contains(service) {
             continue;
         }
         let hint = format!("`stead compose up -public {service}:PORT` opens a port");
@@ -55,7 +56,7 @@ pub(super) async fn find(
 }
 
 async fn pids(cx: &Context<'_>, container: &Container) -> Option<Vec<u32>> {
-    let top = cx.docker.get(&format!("/containers/{}/top", container.id())).await.ok()?;
-    let column = items(&top["Titles"]).iter().position(|title| title == "PID")?;
-    items(&top["Processes"]).iter().map(|row| text(row.get(column)?).parse().ok()).collect()
+    let top: Top = cx.docker.get(&format!("/containers/{}/top", container.id)).await.ok()?;
+    let column = top.titles.iter().position(|title| title == "PID")?;
+    top.processes.iter().map(|row| row.get(column)?.parse().ok()).collect()
 }

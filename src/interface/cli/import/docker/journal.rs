@@ -10,10 +10,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use stead_compose::project::Condition;
 
-use super::Context;
-use super::container::{Container, text};
+use super::container::Container;
 use super::files::Source;
+use super::inspect::RestartPolicy;
 use super::survey::Plan;
+use super::{Context, Result};
 use crate::exit::Failure;
 
 /// Keeps the containers that were created with their layers, and so also their ports.
@@ -77,7 +78,7 @@ pub(super) struct Original {
     /// Whether another service waits for its health.
     pub is_awaited: bool,
     /// Its restart policy, if that would start it again with the daemon.
-    pub policy: Option<Value>,
+    pub policy: Option<RestartPolicy>,
     pub endpoints: BTreeMap<String, Value>,
     /// Docker's `StartedAt` when its stop was requested. Another value shows a later start.
     pub stopped_run: Option<String>,
@@ -86,19 +87,20 @@ pub(super) struct Original {
 impl Original {
     fn of(source: &Source, container: &Container) -> Self {
         let mut needed = source.loaded.project.services.iter().flat_map(|it| &it.depends_on);
-        let policy = container.host("RestartPolicy");
-        let endpoint = |it: &Value| json!({ "Aliases": it["Aliases"], "IPAMConfig": it["IPAMConfig"], "Links": it["Links"] });
+        let policy = &container.host.restart_policy;
+        let endpoint = |name: &String| {
+            let json = &container.json["NetworkSettings"]["Networks"][name];
+            let fields = ["Aliases", "IPAMConfig", "Links"].map(|it| (it, json[it].clone()));
+            (name.clone(), Value::from_iter(fields))
+        };
         Self {
-            id: container.id().to_owned(),
+            id: container.id.clone(),
             name: container.name().to_owned(),
             was_running: container.is_running(),
             is_awaited: needed
                 .any(|it| it.service == container.service() && it.condition == Condition::Healthy),
-            policy: (!matches!(text(&policy["Name"]), "" | "no")).then(|| policy.clone()),
-            endpoints: container
-                .networks()
-                .map(|(name, it)| (name.clone(), endpoint(it)))
-                .collect(),
+            policy: (!matches!(&*policy.name, "" | "no")).then(|| policy.clone()),
+            endpoints: container.networks().map(|(name, _)| endpoint(name)).collect(),
             stopped_run: None,
         }
     }
@@ -176,24 +178,24 @@ impl Journal {
         self.projects.iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ")
     }
 
-    pub(super) fn load(cx: &Context<'_>) -> Result<Option<Self>, Failure> {
+    pub(super) fn load(cx: &Context<'_>) -> Result<Option<Self>> {
         match fs::read(path(cx)).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             loaded => loaded.map_err(|error| failure(cx, "read", &error)),
         }
     }
 
-    pub(super) fn save(&self, cx: &Context<'_>) -> Result<(), Failure> {
+    pub(super) fn save(&self, cx: &Context<'_>) -> Result<()> {
         stead_sys::fs::write_atomic(&path(cx), json!(self).to_string().as_bytes(), 0o600)
             .map_err(|error| failure(cx, "write", &error))
     }
 
-    pub(super) fn enter(&mut self, cx: &Context<'_>, phase: Phase) -> Result<(), Failure> {
+    pub(super) fn enter(&mut self, cx: &Context<'_>, phase: Phase) -> Result<()> {
         self.phase = phase;
         self.save(cx)
     }
 
-    pub(super) fn remove(cx: &Context<'_>) -> Result<(), Failure> {
+    pub(super) fn remove(cx: &Context<'_>) -> Result<()> {
         let removed = fs::remove_file(path(cx));
         let synced = removed.and_then(|()| fs::File::open(&cx.places.journal_dir)?.sync_all());
         synced.map_err(|error| failure(cx, "remove", &error))

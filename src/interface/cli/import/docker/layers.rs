@@ -16,10 +16,10 @@ use stead_model::container::Hold;
 use stead_sys::tasks::blocking;
 use tokio::sync::mpsc;
 
-use super::container::{Container, items, text};
+use super::container::Container;
 use super::files::Source;
 use super::survey::{Level, Plan};
-use super::{Context, drift, journal};
+use super::{Context, Result, drift, journal};
 use crate::exit::Failure;
 use crate::output;
 
@@ -41,15 +41,16 @@ pub(super) async fn check(
     source: &Source,
     container: &Container,
     plan: &mut Plan,
-) -> Result<(), Failure> {
-    let changes = cx.docker.changes(container.id()).await?;
+) -> Result<()> {
+    let changes = cx.docker.changes(&container.id).await?;
     let (name, mut files) = (container.name(), drift::written_files(container, &changes));
     if files.is_empty() {
         return Ok(());
     }
     let (result, hint) = if is_kept(cx, source, container) {
-        let sized = cx.docker.get(&format!("/containers/{}/json?size=1", container.id())).await?;
-        plan.layer_bytes += sized["SizeRw"].as_u64().unwrap_or(0);
+        let path = format!("/containers/{}/json?size=1", container.id);
+        plan.layer_bytes +=
+            u64::try_from(cx.docker.get::<Container>(&path).await?.size_rw).unwrap_or(0);
         ("are copied", "move any data to a volume, because an update discards these files")
     } else {
         ("stay in Docker", "`docker diff` lists them; `docker cp` and `stead compose cp` copy them")
@@ -65,17 +66,15 @@ pub(super) async fn check(
 }
 
 /// Creates the project's containers with their layers, if one has data. Docker's have stopped.
-pub(super) async fn copy(cx: &Context<'_>, plan: &Plan, source: &Source) -> Result<(), Failure> {
+pub(super) async fn copy(cx: &Context<'_>, plan: &Plan, source: &Source) -> Result<()> {
     let mut layers = Vec::new();
     for container in source.containers.iter().filter(|it| is_kept(cx, source, it)) {
         // A program may save its data only when it stops.
-        let listed = cx.docker.changes(container.id()).await?;
+        let listed = cx.docker.changes(&container.id).await?;
         if !drift::written_files(container, &listed).is_empty() {
             let mut changes = Changes::default();
-            for it in items(&listed) {
-                if !drift::is_mounted(container, text(&it["Path"])) {
-                    changes.add(text(&it["Path"]), it["Kind"] == DELETED);
-                }
+            for it in listed.iter().filter(|it| !drift::is_mounted(container, &it.path)) {
+                changes.add(&it.path, it.kind == DELETED);
             }
             layers.push((container, changes));
         }
@@ -94,13 +93,13 @@ pub(super) async fn copy(cx: &Context<'_>, plan: &Plan, source: &Source) -> Resu
         let replicas = source.containers.iter().filter(|it| it.service() == service);
         let (_, target) = replicas
             .zip(created.iter().filter(|it| it.service == service && !it.is_leaving))
-            .find(|(old, new)| old.id() == container.id() && new.hold == Some(Hold::Created))
+            .find(|(old, new)| old.id == container.id && new.hold == Some(Hold::Created))
             .ok_or_else(|| Failure::new(format!("stead has not created {name}")))?;
         let state = cx.places.tasks_dir.join(&target.alloc_id).join(service);
         let (sender, chunks) = mpsc::channel(16);
         let archive = Download { chunks, current: Bytes::new() };
         let (sent, installed) = tokio::join!(
-            cx.interrupt.run_until_cancelled(cx.docker.export(container.id(), sender)),
+            cx.interrupt.run_until_cancelled(cx.docker.export(&container.id, sender)),
             blocking(move || install(&changes, archive, &state)),
         );
         cx.check_interrupt()?;

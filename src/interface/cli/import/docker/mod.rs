@@ -14,6 +14,7 @@ mod engine;
 mod files;
 mod generate;
 mod host_ports;
+mod inspect;
 mod journal;
 mod layers;
 mod report;
@@ -32,7 +33,8 @@ use std::time::Duration;
 
 use clap::{Args as _, FromArgMatches as _};
 use serde::Deserialize;
-use stead_model::host_volume::{HostVolumeStub, NAMED_PLUGIN};
+use stead_api_client::v1;
+use stead_model::host_volume::NAMED_PLUGIN;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -41,10 +43,10 @@ use self::engine::Docker;
 use self::files::Source;
 use self::journal::{Journal, Phase};
 use self::survey::{Inventory, Plan};
-use crate::client::{Client, ClientError, escape};
+use crate::client::{Client, ClientError};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
-use crate::request::{failed, get};
+use crate::request::failed;
 use crate::{compose, output};
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -121,6 +123,7 @@ struct Context<'a> {
     tasks: TaskSet,
 }
 
+type Result<T, E = Failure> = std::result::Result<T, E>;
 type Projects = BTreeMap<String, Vec<Container>>;
 
 pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
@@ -185,10 +188,9 @@ pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
 pub(crate) async fn listed_volumes() -> Vec<String> {
     let docker = crate::connection::variable("DOCKER_HOST").and_then(|_| Docker::new().ok());
     let Some(docker) = docker else { return Vec::new() };
-    let listed = tokio::time::timeout(LIST_TIMEOUT, docker.get("/volumes")).await;
+    let listed = tokio::time::timeout(LIST_TIMEOUT, docker.volumes()).await;
     let listed = listed.ok().and_then(Result::ok).unwrap_or_default();
-    let volumes = container::items(&listed["Volumes"]).iter();
-    volumes.map(|volume| container::text(&volume["Name"]).to_owned()).collect()
+    listed.into_iter().map(|volume| volume.name).collect()
 }
 
 /// Prints a failure after which the command continues, and returns the exit code.
@@ -211,7 +213,7 @@ fn select(args: &Args, inventory: &Inventory) -> Projects {
 }
 
 /// Prints the plan of a batch, and fails if it has an error.
-async fn review(cx: &Context<'_>, inventory: &Inventory, batch: Projects) -> Result<Plan, Failure> {
+async fn review(cx: &Context<'_>, inventory: &Inventory, batch: Projects) -> Result<Plan> {
     let names = batch.keys().cloned().collect::<Vec<_>>().join(", ");
     for name in batch.keys() {
         cx.check_no_job(name).await?;
@@ -237,7 +239,7 @@ async fn import(cx: &Context<'_>, plan: &Plan) -> Outcome {
 }
 
 /// Commits or undoes an import. Fails only if the journal remains.
-async fn conclude(cx: &Context<'_>, journal: &mut Journal, result: Result<(), Failure>) -> Outcome {
+async fn conclude(cx: &Context<'_>, journal: &mut Journal, result: Result<()>) -> Outcome {
     let names = journal.names();
     if let Err(failure) = result {
         print(failure);
@@ -260,14 +262,14 @@ async fn conclude(cx: &Context<'_>, journal: &mut Journal, result: Result<(), Fa
     Ok(0)
 }
 
-async fn return_to_docker(cx: &Context<'_>, journal: &mut Journal) -> Result<(), Failure> {
+async fn return_to_docker(cx: &Context<'_>, journal: &mut Journal) -> Result<()> {
     let hint = "Docker's volumes are unchanged; fix the cause, and run `stead import docker -undo`";
     Box::pin(undo::run(cx, journal)).await.map_err(|failure| failure.hint(hint))
 }
 
 /// Ends an interrupted import, and returns the projects that are now in stead. Only `-undo`
 /// discards data that stead may have written.
-async fn recover(cx: &Context<'_>, mut journal: Journal) -> Result<Vec<String>, Failure> {
+async fn recover(cx: &Context<'_>, mut journal: Journal) -> Result<Vec<String>> {
     let problem = format!("The import of {} has not finished", journal.names());
     if cx.args.dry_run || journal.namespace != cx.namespace {
         let hint = format!("run it again without -dry-run, in the namespace {}", journal.namespace);
@@ -302,11 +304,7 @@ async fn recover(cx: &Context<'_>, mut journal: Journal) -> Result<Vec<String>, 
 }
 
 /// Fails if the owner must choose between stead's data and Docker's.
-async fn check_resumable(
-    cx: &Context<'_>,
-    journal: &Journal,
-    has_job: bool,
-) -> Result<(), Failure> {
+async fn check_resumable(cx: &Context<'_>, journal: &Journal, has_job: bool) -> Result<()> {
     let cause = match switch::restarted(cx, journal).await? {
         Some(name) => format!("{name} was started again in Docker"),
         None if journal.phase != Phase::Starting => "its copy may be incomplete".to_owned(),
@@ -321,7 +319,7 @@ async fn check_resumable(
 }
 
 impl<'a> Context<'a> {
-    async fn new(args: &'a Args, docker: Docker, connection: &Connection) -> Result<Self, Failure> {
+    async fn new(args: &'a Args, docker: Docker, connection: &Connection) -> Result<Self> {
         if !nix::unistd::geteuid().is_root() {
             return Err(Failure::new("Only root can read Docker's volumes").hint("use sudo"));
         }
@@ -331,7 +329,7 @@ impl<'a> Context<'a> {
         let stead = connection.client();
         let hint =
             "the import needs a management token, and a current agent with a client on this host";
-        let places = stead.get_json::<Places>("/v1/client/docker/import", &[]).await;
+        let places = v1::docker_import_places().read_as::<Places>().send(&stead).await;
         let places =
             places.map_err(|error| failed("Error querying the agent")(error).hint(hint))?;
         if fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default() != places.boot
@@ -343,7 +341,7 @@ impl<'a> Context<'a> {
         Ok(Self { args, docker, connection, stead, namespace, places, interrupt, tasks })
     }
 
-    fn lock(&self) -> Result<fs::File, Failure> {
+    fn lock(&self) -> Result<fs::File> {
         let dir = &self.places.journal_dir;
         let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
         let lock = created.and_then(|()| stead_sys::fs::try_lock_file(&dir.join("lock")));
@@ -353,7 +351,7 @@ impl<'a> Context<'a> {
     }
 
     /// Prompts. From then on, a signal undoes the import instead of ending the process.
-    fn confirm(&self, question: &str) -> Result<(), Failure> {
+    fn confirm(&self, question: &str) -> Result<()> {
         if !self.args.yes && !output::confirm(question)? {
             return Err(Failure::new("Nothing was changed"));
         }
@@ -369,7 +367,7 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    fn check_interrupt(&self) -> Result<(), Failure> {
+    fn check_interrupt(&self) -> Result<()> {
         if self.interrupt.is_cancelled() { Err(Failure::new("Interrupted")) } else { Ok(()) }
     }
 
@@ -397,18 +395,13 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the IDs of the node's named volumes, by name.
-    async fn volumes(&self) -> Result<BTreeMap<String, String>, Failure> {
-        let query = [("type", "host"), ("node_id", self.places.node.as_str())];
-        let all: Vec<HostVolumeStub> =
-            get(&self.stead, "/v1/volumes", &query, "Error listing volumes").await?;
-        Ok(all
-            .into_iter()
-            .filter(|it| it.plugin_id == NAMED_PLUGIN)
-            .map(|it| (it.name, it.id))
-            .collect())
+    async fn volumes(&self) -> Result<BTreeMap<String, String>> {
+        let call = v1::host_volumes().with("node_id", &self.places.node);
+        let all = self.stead.call(call, "Error listing volumes").await?.into_iter();
+        Ok(all.filter(|it| it.plugin_id == NAMED_PLUGIN).map(|it| (it.name, it.id)).collect())
     }
 
-    async fn check_no_job(&self, name: &str) -> Result<(), Failure> {
+    async fn check_no_job(&self, name: &str) -> Result<()> {
         if !self.has_job(name).await? {
             return Ok(());
         }
@@ -416,23 +409,19 @@ impl<'a> Context<'a> {
             .hint(format!("to replace it, run `stead compose -p {name} down` first")))
     }
 
-    async fn has_job(&self, name: &str) -> Result<bool, Failure> {
-        match self.stead.get(&format!("/v1/job/{}", escape(name)), &[]).await {
+    async fn has_job(&self, name: &str) -> Result<bool> {
+        match self.stead.respond(&v1::job(name)).await {
             Err(ClientError::Status { status: 404, .. }) => Ok(false),
             result => result.map(|_| true).map_err(failed("Error reading the job")),
         }
     }
 
-    async fn containers(
-        &self,
-        name: &str,
-    ) -> Result<Vec<stead_model::container::Container>, Failure> {
-        let path = format!("/v1/job/{}/containers", escape(name));
-        self.stead.get_json(&path, &[]).await.map_err(failed("Error reading the services"))
+    async fn containers(&self, name: &str) -> Result<Vec<stead_model::container::Container>> {
+        self.stead.call(v1::job_containers(name), "Error reading the services").await
     }
 
     /// Runs an `up`. An interrupt ends it only once the job exists, so that the undo finds the job.
-    async fn submit(&self, name: &str, words: &[String]) -> Result<(), Failure> {
+    async fn submit(&self, name: &str, words: &[String]) -> Result<()> {
         let abandoned = async {
             self.interrupt.cancelled().await;
             while !self.has_job(name).await.unwrap_or(true) {
@@ -446,7 +435,7 @@ impl<'a> Context<'a> {
     }
 
     /// Runs `stead compose` with these arguments.
-    async fn compose(&self, words: &[String]) -> Result<(), Failure> {
+    async fn compose(&self, words: &[String]) -> Result<()> {
         let command =
             compose::Args::augment_args(clap::Command::new("compose").no_binary_name(true));
         let args =

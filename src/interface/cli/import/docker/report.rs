@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::container::{self, Container, is_anonymous, text};
+use super::container::{self, Container, is_anonymous};
 use super::files::labelled;
 use super::survey::{Inventory, Level, Plan};
 use super::{Args, generate};
@@ -12,10 +12,10 @@ use crate::output::{self, row, table};
 pub(super) fn list(docker: &Inventory) {
     let mut projects = container::projects(&docker.containers);
     let mut volumes = BTreeMap::<&str, BTreeSet<&str>>::new();
-    for volume in docker.volumes() {
-        if let Some(name) = volume["Labels"]["com.docker.compose.project"].as_str() {
+    for volume in &docker.volumes {
+        if let Some(name) = volume.labels.get("com.docker.compose.project") {
             projects.entry(name.to_owned()).or_default();
-            volumes.entry(name).or_default().insert(text(&volume["Name"]));
+            volumes.entry(name).or_default().insert(&volume.name);
         }
     }
     if projects.is_empty() {
@@ -47,7 +47,7 @@ pub(super) fn list(docker: &Inventory) {
 pub(super) fn unselected(docker: &Inventory, finished: &[String], copied: &[String]) {
     let mut stopped = container::projects(&docker.containers);
     stopped.retain(|name, all| !finished.contains(name) && !all.iter().any(Container::is_running));
-    let volumes = docker.volumes().iter().map(|volume| text(&volume["Name"]).to_owned());
+    let volumes = docker.volumes.iter().map(|volume| volume.name.clone());
     let unused =
         volumes.filter(|name| !copied.contains(name) && docker.users(name).next().is_none());
     let lists: [(&str, Vec<String>); 2] = [
@@ -75,9 +75,9 @@ pub(super) fn plan(plan: &Plan, args: &Args) {
                 if started.contains(name) { "start" } else { "keep stopped" },
             ]));
         }
-        let mounts = source.containers.iter().flat_map(Container::mounts);
+        let mounts = source.containers.iter().flat_map(|it| &it.mounts);
         let binds: BTreeSet<&str> =
-            mounts.filter(|it| it["Type"] == "bind").map(|it| text(&it["Source"])).collect();
+            mounts.filter(|it| it.kind == "bind").map(|it| &*it.source).collect();
         rows.extend(binds.into_iter().map(|path| row(["Bind mount", path, "use in place"])));
         if let Some(file) = source.generated.get(generate::FILE).filter(|_| args.dry_run) {
             output::line(file);

@@ -5,20 +5,20 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_compose::convert::{Access, PublicPort};
 use stead_compose::{Loaded, deploy};
 use stead_model::docker_socket;
 use stead_sys::{clock, ids};
-use stead_view::Image;
 
-use super::container::{Container, entries, items, text};
+use super::container::Container;
 use super::engine::Docker;
 use super::files::{Source, rejected};
+use super::inspect::{Info, Network, Volume};
 use super::volumes::{self, VolumeCopy};
-use super::{Context, drift, host_ports, layers};
+use super::{Context, Result, drift, host_ports, layers};
 use crate::exit::Failure;
 use crate::format;
-use crate::request::get;
 
 /// Disk space that an import leaves free.
 const RESERVE_BYTES: u64 = 64 << 20;
@@ -27,37 +27,29 @@ const RESERVE_BYTES: u64 = 64 << 20;
 #[derive(Default)]
 pub(super) struct Inventory {
     pub containers: Vec<Container>,
-    volumes: Value,
-    networks: Value,
-    info: Value,
-}
-
-fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
-    items(list).iter().find(|it| it["Name"] == name).unwrap_or(&Value::Null)
+    pub volumes: Vec<Volume>,
+    networks: Vec<Network>,
+    info: Info,
 }
 
 impl Inventory {
-    pub(super) async fn read(docker: &Docker) -> Result<Self, Failure> {
+    pub(super) async fn read(docker: &Docker) -> Result<Self> {
         Ok(Self {
             containers: docker.containers().await?,
-            volumes: docker.get("/volumes").await?,
-            networks: docker.get("/networks").await?,
+            volumes: docker.volumes().await?,
+            networks: docker.networks().await?,
             info: docker.get("/info").await?,
         })
     }
 
-    pub(super) fn volumes(&self) -> &[Value] {
-        items(&self.volumes["Volumes"])
+    /// Returns a volume, or one without a name.
+    pub(super) fn volume(&self, name: &str) -> Volume {
+        self.volumes.iter().find(|it| it.name == name).cloned().unwrap_or_default()
     }
 
-    /// Returns a volume, or null.
-    pub(super) fn volume(&self, name: &str) -> &Value {
-        named(&self.volumes["Volumes"], name)
-    }
-
-    /// Returns a network, or null.
-    pub(super) fn network(&self, name: &str) -> &Value {
-        named(&self.networks, name)
+    /// Returns a network, or one without a name.
+    pub(super) fn network(&self, name: &str) -> Network {
+        self.networks.iter().find(|it| it.name == name).cloned().unwrap_or_default()
     }
 
     pub(super) fn users<'a>(&'a self, volume: &'a str) -> impl Iterator<Item = &'a Container> {
@@ -106,15 +98,16 @@ impl Plan {
         cx: &Context<'_>,
         docker: &Inventory,
         sources: Vec<Source>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self> {
         let mut plan = Self::default();
-        let is_mapped = |option: &Value| matches!(text(option), "name=userns" | "name=rootless");
-        if items(&docker.info["SecurityOptions"]).iter().any(is_mapped) {
+        let is_mapped =
+            |option: &String| matches!(option.as_str(), "name=userns" | "name=rootless");
+        if docker.info.security_options.iter().any(is_mapped) {
             let problem = "Docker maps user IDs, so the files would have the wrong owners in stead";
             plan.add(Level::Error, problem, "dump the data in Docker, and restore it in stead");
         }
         let own: Vec<&Container> = sources.iter().flat_map(|it| &it.containers).collect();
-        let is_outside = |other: &&Container| own.iter().all(|it| it.id() != other.id());
+        let is_outside = |other: &&Container| own.iter().all(|it| it.id != other.id);
         let others: Vec<&Container> = docker.containers.iter().filter(is_outside).collect();
         for source in &sources {
             for container in &source.containers {
@@ -144,7 +137,7 @@ impl Plan {
 
     fn check_container(&mut self, source: &Source, container: &Container) {
         let (name, project) = (container.name(), &source.loaded.project);
-        if *container.host("AutoRemove") == true {
+        if container.host.auto_remove {
             let problem = format!(
                 "{name} runs with --rm, so a stop would delete it with its anonymous volumes"
             );
@@ -154,14 +147,14 @@ impl Plan {
             );
             self.add(Level::Error, problem, hint);
         }
-        if container.config("Labels")["com.docker.swarm.task.id"].is_string() {
+        if container.config.labels.contains_key("com.docker.swarm.task.id") {
             self.add(Level::Error, format!("{name} is a Swarm task"), "run it with Compose first");
         }
-        if container.is_running() && container.json["State"]["Health"]["Status"] == "unhealthy" {
+        if container.is_running() && container.state.health.status == "unhealthy" {
             let hint = "fix it first, because the import waits for its health";
             self.add(Level::Warning, format!("{name} is unhealthy in Docker"), hint);
         }
-        if !source.generated.is_empty() && !items(container.host("Links")).is_empty() {
+        if !source.generated.is_empty() && !container.host.links.is_empty() {
             let hint = "connect the containers to a network instead";
             self.add(Level::Risk, format!("{name} would lose its --link options"), hint);
         }
@@ -203,7 +196,7 @@ impl Plan {
     }
 
     /// Selects the images that the containers run, whatever their tags refer to now.
-    async fn select_images(&mut self, cx: &Context<'_>, source: &Source) -> Result<(), Failure> {
+    async fn select_images(&mut self, cx: &Context<'_>, source: &Source) -> Result<()> {
         let (project, mut images) = (&source.loaded.project, Vec::new());
         for service in &project.services {
             let name = match service.image.as_str() {
@@ -217,13 +210,13 @@ impl Plan {
             images
                 .extend(same.map(|it| (it.is_running(), reference.to_string(), it.image.clone())));
             if source.containers.is_empty() || own().any(|it| !drift::has_image(service, it)) {
-                let image = Some(cx.docker.image(&name).await?).filter(Value::is_object);
+                let image = Some(cx.docker.image(&name).await?).filter(|it| it.json.is_object());
                 images.extend(image.map(|image| (false, reference.to_string(), image)));
             }
         }
         images.sort_by_key(|(is_running, ..)| !is_running);
         for (is_running, name, image) in images {
-            let (id, bytes) = (text(&image["Id"]), cx.docker.unpacked_size(&image).await);
+            let (id, bytes) = (image.id.as_str(), cx.docker.unpacked_size(&image).await);
             let copy = ImageCopy { id: id.to_owned(), bytes, is_stored: false };
             if id.is_empty() {
                 let problem =
@@ -239,10 +232,8 @@ impl Plan {
         Ok(())
     }
 
-    async fn check_images(&mut self, cx: &Context<'_>) -> Result<(), Failure> {
-        let stored: Vec<Image> =
-            get(&cx.stead, "/v1/client/images", &[], "Error listing images").await?;
-        for image in &stored {
+    async fn check_images(&mut self, cx: &Context<'_>) -> Result<()> {
+        for image in cx.stead.call(v1::images(), "Error listing images").await? {
             for name in &image.references {
                 let Some(copy) = self.images.get_mut(name) else { continue };
                 copy.is_stored = copy.id == image.id
@@ -264,7 +255,7 @@ impl Plan {
         let project = &source.loaded.project;
         for (key, declared) in &project.networks {
             let (name, network) = (&declared.name, docker.network(&declared.name));
-            let driver = text(&network["Driver"]);
+            let driver = network.driver.as_str();
             if declared.external && !matches!(driver, "" | "bridge" | "host") {
                 let problem = format!("the external {driver} network {name} would become a bridge");
                 self.add(
@@ -284,7 +275,7 @@ impl Plan {
                 );
                 self.add(level, problem, "name its project too, or disconnect it");
             }
-            self.networks.insert(name.clone(), network.clone());
+            self.networks.insert(name.clone(), network.json);
         }
     }
 
@@ -327,10 +318,9 @@ impl Plan {
                 continue;
             }
             let containers = source.containers.iter().filter(|it| it.service() == port.service);
-            let bindings = containers.flat_map(|it| entries(it.host("PortBindings")));
             let host = port.host.map(|host| host.to_string()).unwrap_or_default();
-            let was_public = bindings.flat_map(|(_, all)| items(all)).any(|it| {
-                it["HostPort"] == host && matches!(text(&it["HostIp"]), "" | "0.0.0.0" | "::")
+            let was_public = containers.flat_map(Container::bindings).any(|(_, it)| {
+                it.host_port == host && matches!(&*it.host_ip, "" | "0.0.0.0" | "::")
             });
             let is_kept = cx.args.keep_public_ports && (was_public || listening.contains(&key));
             decided.insert(key.clone());
@@ -393,7 +383,7 @@ impl Plan {
             (cx.places.volumes_dir.as_path(), self.volumes.iter().map(|it| it.bytes).sum()),
             (cx.places.tasks_dir.as_path(), self.layer_bytes),
             (cx.places.journal_dir.as_path(), images().sum::<u64>() + archive),
-            (Path::new(text(&docker.info["DockerRootDir"])), archive),
+            (Path::new(&docker.info.docker_root_dir), archive),
         ];
         for (dir, bytes) in needs {
             if let Some((dir, meta)) =

@@ -1,41 +1,40 @@
 //! Performs an import. An interrupt takes effect between requests, so that none races with the undo.
 
 use std::os::unix::fs::DirBuilderExt as _;
-use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
-use http::Method;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
+use stead_api_client::{v1, views};
 use stead_model::container::{Container, Health, Hold, State};
 use stead_model::host_volume::NAMED_PLUGIN;
 use stead_sys::tasks::blocking;
 use stead_transfer::local::Mirror;
+use stead_view::{TrashEntry, trash_notice};
 
-use super::container::{items, text};
 use super::journal::{Journal, Phase, Project};
 use super::survey::Plan;
-use super::{Context, layers};
+use super::{Context, Result, layers};
 use crate::exit::Failure;
 use crate::image::progress::Display;
-use crate::request::{failed, send};
-use crate::{image, output, trash};
+use crate::request::failed;
+use crate::{image, output};
 
 /// Time for which the services must run without a restart.
 const OBSERVATION: Duration = Duration::from_secs(5);
 /// Number of observations, since a service may restart until its database is ready.
 const MAX_OBSERVATIONS: usize = 6;
 
+views! { "PascalCase"
+    struct Deleted { trash: Vec<TrashEntry> }
+}
+
 fn copy_failure(error: &io::Error) -> Failure {
     Failure::with_context("failed to copy the volumes", error)
 }
 
-pub(super) async fn run(
-    cx: &Context<'_>,
-    plan: &Plan,
-    journal: &mut Journal,
-) -> Result<(), Failure> {
+pub(super) async fn run(cx: &Context<'_>, plan: &Plan, journal: &mut Journal) -> Result<()> {
     for source in &plan.sources {
         source
             .write()
@@ -49,11 +48,12 @@ pub(super) async fn run(
     cx.interrupt.run_until_cancelled(load_images(cx, plan)).await.transpose()?;
     cx.check_interrupt()?;
     for id in journal.replaced.clone() {
-        let (path, query) = (format!("/v1/volume/host/{id}"), [("if_unused", "true")]);
-        let deleted: Value =
-            send(&cx.stead, Method::DELETE, &path, &query, "Error replacing a volume").await?;
-        trash::print_notice(&deleted);
-        journal.trash.extend(items(&deleted["Trash"]).iter().map(|it| text(&it["ID"]).to_owned()));
+        let call = v1::delete_host_volume(&id).with("if_unused", "true").read_as();
+        let Deleted { trash } = cx.stead.call(call, "Error replacing a volume").await?;
+        if !trash.is_empty() {
+            output::line(trash_notice(&trash));
+        }
+        journal.trash.extend(trash.into_iter().map(|it| it.id));
         journal.save(cx)?;
     }
     stop(cx, journal).await?;
@@ -74,7 +74,7 @@ pub(super) async fn run(
         install(cx, name).await?;
     }
     for network in journal.networks.values() {
-        cx.docker.remove_network(text(&network["Id"])).await?;
+        cx.docker.remove_network(network["Id"].as_str().unwrap_or_default()).await?;
     }
     journal.enter(cx, Phase::Creating)?;
     for source in &plan.sources {
@@ -98,12 +98,7 @@ fn stage(cx: &Context<'_>, plan: &Plan) -> io::Result<Mirror> {
     Mirror::open(&from, &to)
 }
 
-async fn pass(
-    cx: &Context<'_>,
-    plan: &Plan,
-    mut mirror: Mirror,
-    is_final: bool,
-) -> Result<Mirror, Failure> {
+async fn pass(cx: &Context<'_>, plan: &Plan, mut mirror: Mirror, is_final: bool) -> Result<Mirror> {
     let bar = ProgressBar::new(plan.volumes.iter().map(|copy| copy.bytes).sum::<u64>() >> 20);
     let interrupt = cx.interrupt.clone();
     let copied = blocking(move || {
@@ -118,14 +113,11 @@ async fn pass(
     copied.map_err(|error| copy_failure(&error))
 }
 
-async fn load_images(cx: &Context<'_>, plan: &Plan) -> Result<(), Failure> {
+async fn load_images(cx: &Context<'_>, plan: &Plan) -> Result<()> {
     for (name, copy) in plan.images.iter().filter(|(_, it)| !it.is_stored) {
         output::line(format!("Copying image {name}"));
         let (archive, context) = (cx.docker.save(&copy.id).await?, format!("Error loading {name}"));
-        let events = cx
-            .stead
-            .exchange(Method::PUT, "/v1/client/images/load", &[("name", name)], archive)
-            .await;
+        let events = cx.stead.upload(&v1::load_image().with("name", name), archive).await;
         let events = events.map_err(failed(&context))?;
         for loaded in image::follow(events, &context, &mut Display::new(true)).await? {
             // Without the record, a later import copies the image again.
@@ -136,7 +128,7 @@ async fn load_images(cx: &Context<'_>, plan: &Plan) -> Result<(), Failure> {
 }
 
 /// Stops the containers, and keeps Docker from starting them after a reboot.
-async fn stop(cx: &Context<'_>, journal: &mut Journal) -> Result<(), Failure> {
+async fn stop(cx: &Context<'_>, journal: &mut Journal) -> Result<()> {
     for index in (0..journal.containers.len()).rev() {
         cx.check_interrupt()?;
         record_run(cx, journal, index).await?;
@@ -157,64 +149,55 @@ async fn stop(cx: &Context<'_>, journal: &mut Journal) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn record_run(cx: &Context<'_>, journal: &mut Journal, index: usize) -> Result<(), Failure> {
+async fn record_run(cx: &Context<'_>, journal: &mut Journal, index: usize) -> Result<()> {
     let original = &mut journal.containers[index];
     let current = cx.docker.container(&original.id).await?;
     let current = current
         .ok_or_else(|| Failure::new(format!("{} was removed from Docker", original.name)))?;
     original.was_running |= current.is_running();
-    original.stopped_run = Some(text(&current.json["State"]["StartedAt"]).to_owned());
+    original.stopped_run = Some(current.state.started_at);
     journal.save(cx)
 }
 
 /// Returns a container of the projects that Docker has started or created since their stop.
-pub(super) async fn restarted(
-    cx: &Context<'_>,
-    journal: &Journal,
-) -> Result<Option<String>, Failure> {
+pub(super) async fn restarted(cx: &Context<'_>, journal: &Journal) -> Result<Option<String>> {
     let mut projects = super::container::projects(&cx.docker.containers().await?);
     let mut own = journal.projects.iter().filter_map(|it| projects.remove(&it.name)).flatten();
     let found = own.find(|current| {
-        let original = journal.containers.iter().find(|it| it.id == current.id());
-        original.and_then(|it| it.stopped_run.as_deref())
-            != current.json["State"]["StartedAt"].as_str()
+        let original = journal.containers.iter().find(|it| it.id == current.id);
+        original.and_then(|it| it.stopped_run.as_deref()) != Some(&*current.state.started_at)
             || current.is_running()
     });
     Ok(found.map(|it| it.name().to_owned()))
 }
 
-async fn check_stopped(cx: &Context<'_>, journal: &Journal) -> Result<(), Failure> {
+async fn check_stopped(cx: &Context<'_>, journal: &Journal) -> Result<()> {
     let Some(name) = restarted(cx, journal).await? else { return Ok(()) };
     Err(Failure::new(format!("{name} was started again in Docker"))
         .hint("disable the program that starts it, such as a systemd unit"))
 }
 
 /// Creates a volume, and renames its copy to its empty directory.
-async fn install(cx: &Context<'_>, name: &str) -> Result<(), Failure> {
+async fn install(cx: &Context<'_>, name: &str) -> Result<()> {
     let body =
         json!({ "Volume": { "Name": name, "PluginID": NAMED_PLUGIN, "NodeID": cx.places.node } });
-    let created = cx
-        .stead
-        .send(Method::PUT, "/v1/volume/host/create", &[], Some(body.to_string().into()))
-        .await;
-    let created: Value =
-        created.and_then(|it| it.json()).map_err(failed("Error creating a volume"))?;
-    let path = PathBuf::from(text(&created["Volume"]["HostPath"]));
-    fs::rename(cx.staging_dir().join(name), path)
+    let call = v1::create_host_volume().body(&body);
+    let created = cx.stead.call(call, "Error creating a volume").await?.volume;
+    fs::rename(cx.staging_dir().join(name), &created.host_path)
         .and_then(|()| fs::File::open(&cx.places.volumes_dir)?.sync_all())
-        .and_then(|()| fs::write(cx.volume_record(text(&created["Volume"]["ID"])), name))
+        .and_then(|()| fs::write(cx.volume_record(&created.id), name))
         .map_err(|error| copy_failure(&error))
 }
 
 /// Starts the projects together, since they may need each other, and waits for their health.
-pub(super) async fn start(cx: &Context<'_>, journal: &Journal) -> Result<(), Failure> {
+pub(super) async fn start(cx: &Context<'_>, journal: &Journal) -> Result<()> {
     cx.check_interrupt()?;
     let started = journal.projects.iter().map(|project| start_project(cx, project));
     futures::future::join_all(started).await.into_iter().collect::<Result<(), _>>()?;
     check_stopped(cx, journal).await
 }
 
-async fn start_project(cx: &Context<'_>, project: &Project) -> Result<(), Failure> {
+async fn start_project(cx: &Context<'_>, project: &Project) -> Result<()> {
     // A second run may lack the shell variables of the first, so it keeps the submitted job.
     if cx.has_job(&project.name).await? {
         let is_due = |it: &Container| {
@@ -231,7 +214,7 @@ async fn start_project(cx: &Context<'_>, project: &Project) -> Result<(), Failur
 }
 
 /// Waits until the services have been healthy, without a restart, for one observation.
-async fn observe(cx: &Context<'_>, project: &Project) -> Result<(), Failure> {
+async fn observe(cx: &Context<'_>, project: &Project) -> Result<()> {
     output::line(format!("Checking that \"{}\" stays healthy", project.name));
     let (mut before, mut failures) = (Vec::<Container>::new(), 0);
     loop {

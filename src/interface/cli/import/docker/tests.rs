@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use stead_api::decode::from_value;
 use stead_compose::{LoadOptions, Loaded, MemoryFiles};
 use stead_scheduler::rng::Rng;
 
@@ -17,10 +18,9 @@ const PIECES: &str =
 /// As Docker 29 reports it, without the empty fields of the image.
 fn container(name: &str, mut config: Value, host: &Value) -> Container {
     config["Image"] = "app:1".into();
-    Container {
-        json: json!({ "Id": name, "Name": name, "Config": config, "HostConfig": host }),
-        image: json!({ "RepoTags": ["app:1"], "Config": {} }),
-    }
+    let json = json!({ "Id": name, "Name": name, "Config": config, "HostConfig": host });
+    let image = from_value(json!({ "RepoTags": ["app:1"], "Config": {} })).unwrap();
+    Container { json: json.clone(), image, ..from_value(json).unwrap() }
 }
 
 fn load(container: &Container) -> Loaded {

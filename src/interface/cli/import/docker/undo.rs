@@ -2,19 +2,18 @@
 
 use std::time::Duration;
 
-use http::Method;
 use serde_json::{Value, json};
+use stead_api_client::v1;
 
 use super::journal::{Journal, Original, Phase};
-use super::{Context, POLL_INTERVAL};
+use super::{Context, POLL_INTERVAL, Result};
 use crate::exit::Failure;
-use crate::request::send;
 use crate::{output, trash};
 
 /// Time for a container to become healthy, after which those that depend on it start anyway.
 const HEALTH_TIMEOUT: Duration = Duration::from_mins(2);
 
-pub(super) async fn run(cx: &Context<'_>, journal: &mut Journal) -> Result<(), Failure> {
+pub(super) async fn run(cx: &Context<'_>, journal: &mut Journal) -> Result<()> {
     output::line(format!("Returning {} to Docker", journal.names()));
     // This comes first, because the disk may be full.
     cx.remove_staging_dir();
@@ -43,9 +42,9 @@ async fn restore_network(
     journal: &Journal,
     name: &str,
     network: &Value,
-) -> Result<(), Failure> {
+) -> Result<()> {
     let path = format!("/networks/{name}");
-    let current = cx.docker.get(&path).await?;
+    let current: Value = cx.docker.get(&path).await?;
     if current["Id"] == network["Id"] {
         return Ok(());
     }
@@ -68,13 +67,13 @@ async fn restore_network(
     Ok(())
 }
 
-async fn restart(cx: &Context<'_>, original: &Original) -> Result<(), Failure> {
+async fn restart(cx: &Context<'_>, original: &Original) -> Result<()> {
     let Some(current) = cx.docker.container(&original.id).await? else {
         output::note(format!("warning: Docker no longer has {}", original.name));
         return Ok(());
     };
     let path = format!("/containers/{}", original.id);
-    if current.json["State"]["StartedAt"].as_str() == original.stopped_run.as_deref() {
+    if Some(&*current.state.started_at) == original.stopped_run.as_deref() {
         // The stop of a killed import may still be in progress.
         cx.docker.post(&format!("{path}/stop"), &Value::Null).await?;
     }
@@ -89,7 +88,7 @@ async fn restart(cx: &Context<'_>, original: &Original) -> Result<(), Failure> {
     let healthy = async {
         while original.is_awaited
             && let Ok(Some(current)) = cx.docker.container(&original.id).await
-            && current.json["State"]["Health"]["Status"] == "starting"
+            && current.state.health.status == "starting"
         {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -99,13 +98,13 @@ async fn restart(cx: &Context<'_>, original: &Original) -> Result<(), Failure> {
 }
 
 /// Moves the copies to the trash, and puts back the volumes that they have replaced.
-async fn restore_volumes(cx: &Context<'_>, journal: &mut Journal) -> Result<(), Failure> {
+async fn restore_volumes(cx: &Context<'_>, journal: &mut Journal) -> Result<()> {
     if journal.phase >= Phase::Installing {
         for (_, id) in
             cx.volumes().await?.iter().filter(|(name, _)| journal.volumes.contains(*name))
         {
-            let (path, context) = (format!("/v1/volume/host/{id}"), "Error deleting a copy");
-            trash::print_notice(&send(&cx.stead, Method::DELETE, &path, &[], context).await?);
+            let deleted = cx.stead.call(v1::delete_host_volume(id), "Error deleting a copy");
+            trash::print_notice(&deleted.await?);
         }
         journal.enter(cx, Phase::Copying)?;
     }

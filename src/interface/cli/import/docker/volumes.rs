@@ -2,17 +2,21 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
+use stead_api_client::{v1, views};
 use stead_compose::convert::mounts_of;
 use stead_compose::project::MountKind;
 use stead_model::image_volume;
 
-use super::Context;
-use super::container::{Container, entries, items, text};
+use super::container::Container;
 use super::files::Source;
+use super::inspect::Volume;
 use super::survey::{Inventory, Level, Plan};
-use crate::exit::Failure;
-use crate::request::get;
+use super::{Context, Result};
+
+views! { "PascalCase"
+    struct Users { allocations: Vec<User> }
+    struct User { job_id: String }
+}
 
 #[derive(Default)]
 pub(super) struct VolumeCopy {
@@ -33,22 +37,22 @@ pub(super) async fn select(
     docker: &Inventory,
     source: &Source,
     plan: &mut Plan,
-) -> Result<(), Failure> {
+) -> Result<()> {
     let project = &source.complete.project;
     for service in &project.services {
         let replicas = source.containers.iter().filter(|it| it.service() == service.name);
         for (index, container) in (0..).zip(replicas) {
             let mounts = mounts_of(project, service, index);
             for (name, target) in container.volumes() {
-                let volume = docker.volume(name);
+                let volume = &docker.volume(name);
                 match mounts.iter().find(|(it, _)| Path::new(&it.target) == Path::new(target)) {
                     Some((_, Some(to))) => add(source, volume, to, String::new(), plan),
                     Some((it, None)) if matches!(it.kind, MountKind::Tmpfs { .. }) => {}
                     _ => {
-                        let real = cx.docker.resolve(container.id(), target).await?;
-                        let mut declared = entries(&container.image["Config"]["Volumes"]);
+                        let real = cx.docker.resolve(&container.id, target).await?;
+                        let mut declared = container.image.config.volumes.keys();
                         let choice = service.extensions.get("x-stead-image-volumes");
-                        if declared.any(|(it, _)| Path::new("/").join(it) == Path::new(target))
+                        if declared.any(|it| Path::new("/").join(it) == Path::new(target))
                             && choice.is_none_or(|it| it.value != "discard")
                             && !mounts.iter().any(|(it, _)| real.starts_with(&it.target))
                         {
@@ -64,7 +68,8 @@ pub(super) async fn select(
         }
     }
     let names = project.volumes.values().map(|declared| &declared.name);
-    let existing: Vec<&String> = names.filter(|name| !docker.volume(name).is_null()).collect();
+    let existing: Vec<&String> =
+        names.filter(|name| !docker.volume(name).name.is_empty()).collect();
     // An external volume would match any name of a project.
     let is_own = |name: &&String| {
         let is_external = project.volumes.values().any(|it| it.name == **name && it.external);
@@ -75,13 +80,13 @@ pub(super) async fn select(
         plan.add(Level::Error, problem, "`stead import docker` lists the projects");
     }
     for name in existing {
-        add(source, docker.volume(name), name, String::new(), plan);
+        add(source, &docker.volume(name), name, String::new(), plan);
     }
     Ok(())
 }
 
-fn refuse_unmounted(container: &Container, volume: &Value, target: &str, plan: &mut Plan) {
-    let dir = Path::new(text(&volume["Mountpoint"]));
+fn refuse_unmounted(container: &Container, volume: &Volume, target: &str, plan: &mut Plan) {
+    let dir = Path::new(&volume.mountpoint);
     if !dir.read_dir().is_ok_and(|mut names| names.next().is_none()) {
         let problem = format!(
             "{} has data in a volume at {target}, which stead would not mount",
@@ -91,16 +96,16 @@ fn refuse_unmounted(container: &Container, volume: &Value, target: &str, plan: &
     }
 }
 
-fn add(source: &Source, volume: &Value, to: &str, subdirectory: String, plan: &mut Plan) {
-    let from = text(&volume["Name"]);
-    if volume["Driver"] != "local" {
-        let problem = format!("volume {from} belongs to the plugin {}", text(&volume["Driver"]));
+fn add(source: &Source, volume: &Volume, to: &str, subdirectory: String, plan: &mut Plan) {
+    let from = volume.name.as_str();
+    if volume.driver != "local" {
+        let problem = format!("volume {from} belongs to the plugin {}", volume.driver);
         return plan.add(Level::Error, problem, "copy its data to a local volume first");
     }
     let declared = source.complete.project.volumes.values().find(|it| it.name == to);
     let device =
         declared.and_then(|it| it.driver_opts.get("device")).map(|it| Path::new(it.as_str()));
-    let actual = volume["Options"]["device"].as_str();
+    let actual = volume.options.get("device");
     if device != actual.map(Path::new) {
         let problem = format!("volume {from} has other `driver_opts` in Docker than in the files");
         let hint = format!(
@@ -120,7 +125,7 @@ fn add(source: &Source, volume: &Value, to: &str, subdirectory: String, plan: &m
         }
         return;
     }
-    let measured = Path::new(text(&volume["Mountpoint"])).canonicalize().and_then(|path| {
+    let measured = Path::new(&volume.mountpoint).canonicalize().and_then(|path| {
         let bytes = stead_transfer::local::measure(std::slice::from_ref(&path))?.iter().sum();
         Ok(VolumeCopy { from: from.to_owned(), path, to: to.to_owned(), subdirectory, bytes })
     });
@@ -134,11 +139,7 @@ fn add(source: &Source, volume: &Value, to: &str, subdirectory: String, plan: &m
 }
 
 /// Checks the volumes against stead's, and against the `others` that stay in Docker.
-pub(super) async fn check(
-    cx: &Context<'_>,
-    others: &[&Container],
-    plan: &mut Plan,
-) -> Result<(), Failure> {
+pub(super) async fn check(cx: &Context<'_>, others: &[&Container], plan: &mut Plan) -> Result<()> {
     for (name, id) in cx.volumes().await? {
         if plan.volumes.iter().all(|copy| copy.to != name) {
             continue;
@@ -152,15 +153,11 @@ pub(super) async fn check(
             );
             continue;
         }
-        let path = format!("/v1/volume/host/{id}");
-        let volume: Value = get(&cx.stead, &path, &[], "Error reading a volume").await?;
+        let call = v1::host_volume(&id).read_as();
+        let Users { allocations } = cx.stead.call(call, "Error reading a volume").await?;
         let hint = "-keep-volumes uses stead's data instead of Docker's";
-        if let Some(user) = items(&volume["Allocations"]).first() {
-            plan.add(
-                Level::Error,
-                format!("job {} uses stead's volume {name}", user["JobID"]),
-                hint,
-            );
+        if let Some(User { job_id }) = allocations.first() {
+            plan.add(Level::Error, format!("job {job_id:?} uses stead's volume {name}"), hint);
         } else if cx.volume_record(&id).exists() {
             plan.add(
                 Level::Risk,
@@ -171,12 +168,12 @@ pub(super) async fn check(
         plan.replaced.insert(name, id);
     }
     for other in others {
-        for mount in other.mounts() {
+        for mount in &other.mounts {
             let is_same = |it: &&VolumeCopy| {
-                mount["Name"] == it.from || Path::new(text(&mount["Source"])).starts_with(&it.path)
+                mount.name == it.from || Path::new(&mount.source).starts_with(&it.path)
             };
             let Some(copy) = plan.volumes.iter().find(is_same) else { continue };
-            let level = match (other.is_running(), mount["RW"] == true) {
+            let level = match (other.is_running(), mount.rw) {
                 (true, true) => Level::Error,
                 (true, false) => Level::Risk,
                 (false, _) => Level::Warning,
