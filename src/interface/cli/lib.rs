@@ -94,6 +94,8 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use connection::Connection;
 use exit::Outcome;
 pub use host::Host;
+use setup::Installer;
+pub use setup::compat::run_with;
 
 /// Nomad-compatible workload orchestrator in a single binary
 #[derive(Debug, Parser)]
@@ -270,20 +272,19 @@ fn program() -> clap::Command {
 }
 
 /// Runs the command line `args` (program name first) and returns its exit code.
-pub fn run_with(host: &Host, args: impl IntoIterator<Item = String>) -> ExitCode {
-    let args: Vec<String> = args.into_iter().collect();
+pub fn run(host: &Host, args: Vec<String>, setup: Installer<'_>) -> ExitCode {
     if args.get(1).is_some_and(|word| word == stead_remote::relay::VERB) {
         return remote::relay();
     }
     let is_plan = args.iter().skip(1).take(2).any(|word| word == "plan");
-    let code = run_command(args, host);
+    let code = run_command(args, host, setup);
     let Err(failure) = output::finish() else { return code };
     output::note(failure.text);
     // The exit code 1 of `plan` means that there are changes.
     ExitCode::from(if is_plan { 255 } else { 1 })
 }
 
-fn run_command(args: Vec<String>, host: &Host) -> ExitCode {
+fn run_command(args: Vec<String>, host: &Host, setup: Installer<'_>) -> ExitCode {
     let mut command = program();
     if let [_, first, words @ ..] = args.as_slice()
         && first == completion::CALLBACK
@@ -325,7 +326,7 @@ fn run_command(args: Vec<String>, host: &Host) -> ExitCode {
             "warning: -{name} is accepted for Nomad compatibility and has no effect"
         ));
     }
-    match dispatch(cli, page.as_ref(), host) {
+    match dispatch(cli, page.as_ref(), host, setup) {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
             output::error(&failure.text);
@@ -388,7 +389,12 @@ fn print_version() {
     output::line(format!("stead v{}", env!("CARGO_PKG_VERSION")));
 }
 
-fn dispatch(cli: Cli, page: Option<&ui::flag::Request>, host: &Host) -> Outcome {
+fn dispatch(
+    cli: Cli,
+    page: Option<&ui::flag::Request>,
+    host: &Host,
+    setup: Installer<'_>,
+) -> Outcome {
     let Cli { connection, command } = cli;
     let command = match command {
         Command::Agent(args) => return agent::run(*args, &connection, host),
@@ -402,7 +408,7 @@ fn dispatch(cli: Cli, page: Option<&ui::flag::Request>, host: &Host) -> Outcome 
             };
         }
         Command::Fmt(args) => return fmt::run(&args),
-        Command::Setup(command) => return command.run(host, &connection),
+        Command::Setup(command) => return command.run(host, setup, &connection),
         Command::Tls(command) => return tls::run(command, connection.region()),
         Command::Version => {
             print_version();
@@ -410,11 +416,7 @@ fn dispatch(cli: Cli, page: Option<&ui::flag::Request>, host: &Host) -> Outcome 
         }
         other => other,
     };
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
-            exit::Failure::with_context("failed to start the async runtime", &error)
-        })?;
-    runtime.block_on(async {
+    runtime()?.block_on(async {
         let outcome = tokio::select! {
             outcome = Box::pin(run_async(command, &connection, host)) => outcome,
             () = output::stream_failed() => Ok(1),
@@ -424,6 +426,11 @@ fn dispatch(cli: Cli, page: Option<&ui::flag::Request>, host: &Host) -> Outcome 
         }
         outcome
     })
+}
+
+fn runtime() -> Result<tokio::runtime::Runtime, exit::Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|it| exit::Failure::with_context("failed to start the async runtime", &it))
 }
 
 async fn run_async(command: Command, connection: &Connection, host: &Host) -> Outcome {

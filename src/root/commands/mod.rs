@@ -20,11 +20,11 @@ const HOST: Host = Host {
     },
     check_config: |options| agent::check(options).map(|it| [it.warnings, it.obstacles].concat()),
     doctor: doctor::run,
-    setup: setup::run,
+    setup: |args| setup::run(args.into()),
     restore_all: |args| Box::pin(restore_all::run(args)),
 };
 
 /// Runs the command line `args` (program name first) and returns its exit code.
 pub fn run(args: impl IntoIterator<Item = String>) -> ExitCode {
-    stead_cli::run_with(&HOST, args)
+    stead_cli::run(&HOST, args.into_iter().collect(), &setup::run)
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use nix::unistd::User;
 use stead_cli::exit::{Failure, Outcome};
 use stead_cli::output::{confirm, line, note};
-use stead_cli::setup::Args;
+use stead_cli::setup::{Args, Request};
 
 use crate::agent;
 use crate::setup::former::Former;
@@ -65,13 +65,18 @@ fn goal(args: &Args) -> anyhow::Result<Goal> {
     })))
 }
 
-fn steps(installed: &InstalledState, goal: &Goal, user: Option<&str>) -> Result<Vec<Step>, String> {
+fn steps(
+    installed: &InstalledState,
+    goal: &Goal,
+    user: Option<&str>,
+    host: Option<&str>,
+) -> Result<Vec<Step>, String> {
     let current = std::fs::read_to_string(plan::ADMIN_USER_CONFIG).ok();
     let setting = user.and_then(|user| match user {
         "root" if installed.is_packaged => plan::root_only_step(current.as_deref()),
         user => plan::admin_user_step(user, current.as_deref()),
     });
-    let ui = stead_cli::setup::ui_host().map_or(Ok(None), ui_host::step)?;
+    let ui = host.map_or(Ok(None), ui_host::step)?;
     let steps =
         plan::steps_with_settings(installed, goal, setting.into_iter().chain(ui).collect())?;
     let is_owner = matches!(goal, Goal::Installed(_)) || !steps.is_empty();
@@ -165,14 +170,13 @@ fn remove(args: &Args, steps: &[Step]) -> anyhow::Result<()> {
 
 /// Ends a setup after which the agent runs. Only root on a server can create the first login, and
 /// a host that joins leaves that to its cluster.
-fn finish(args: &Args, message: &str) -> Outcome {
+fn finish(request @ Request { args, .. }: Request<'_>, message: &str) -> Outcome {
     let socket = || install::data_dir().join(stead_config::admin_socket::SOCKET);
     if args.server && !args.dry_run {
         require_root()?;
-        stead_cli::setup::finish_server_join(&socket())?;
+        stead_cli::setup::await_membership(&socket(), request.grow)?;
     }
-    let Some(host) = stead_cli::setup::ui_host().filter(|_| !args.dry_run && args.join.is_none())
-    else {
+    let Some(host) = request.ui_host.filter(|_| !args.dry_run && args.join.is_none()) else {
         line(message);
         return Ok(0);
     };
@@ -184,20 +188,19 @@ fn finish(args: &Args, message: &str) -> Outcome {
     stead_cli::setup::print_first_login(&socket(), host)
 }
 
-pub(super) fn run(args: &Args) -> Outcome {
+pub(super) fn run(request @ Request { args, .. }: Request<'_>) -> Outcome {
     if args.check {
         return install::config_error().map_or(Ok(0), |error| Err(Failure::new(error)));
     }
-    let failed = |error: anyhow::Error| Failure::new(format!("{error:#}"));
-    let goal = goal(args).map_err(failed)?;
+    let goal = goal(args)?;
     let is_effective = !args.dry_run && nix::unistd::geteuid().is_root();
-    let _lock = is_effective.then(stead_upgrade::files::lock).transpose().map_err(failed)?;
-    let mut installed = install::inspect(&goal).map_err(failed)?;
+    let _lock = is_effective.then(stead_upgrade::files::lock).transpose()?;
+    let mut installed = install::inspect(&goal)?;
     // An interrupted upgrade has not verified its binary.
     installed.same_binary &= installed.is_packaged || !stead_upgrade::files::is_pending();
-    let user = admin_user(args, &installed).map_err(failed)?;
-    let former = Former::find(&mut installed, &goal).map_err(failed)?;
-    let steps = steps(&installed, &goal, user.as_deref()).map_err(Failure::new)?;
+    let user = admin_user(args, &installed)?;
+    let former = Former::find(&mut installed, &goal)?;
+    let steps = steps(&installed, &goal, user.as_deref(), request.ui_host).map_err(Failure::new)?;
     if installed.is_packaged && !installed.same_binary && !args.remove {
         line(
             "The service keeps the binary of the Debian package. Upgrade it with `apt` or `dpkg`.",
@@ -205,17 +208,17 @@ pub(super) fn run(args: &Args) -> Outcome {
     }
     if steps.is_empty() {
         let state = if args.remove { "not installed" } else { "already installed and running" };
-        return finish(args, &format!("stead is {state}"));
+        return finish(request, &format!("stead is {state}"));
     }
-    install::check_writable(&steps).map_err(failed)?;
+    install::check_writable(&steps)?;
     if args.purge {
-        purge::check_layout().map_err(failed)?;
+        purge::check_layout()?;
     }
     if let Some(former) = &former {
         line(former.describe());
     }
     // A plain upgrade adds nothing to the host.
-    let is_first = installed.config.is_none() || stead_cli::setup::ui_host().is_some();
+    let is_first = installed.config.is_none() || request.ui_host.is_some();
     let packages = if is_first && !args.remove { git::packages() } else { Vec::new() };
     if !packages.is_empty() {
         line(format!(
@@ -223,7 +226,7 @@ pub(super) fn run(args: &Args) -> Outcome {
             packages.join(" and ")
         ));
     }
-    print_plan(args, &steps, user.as_deref()).map_err(failed)?;
+    print_plan(args, &steps, user.as_deref())?;
     let is_upgrade = former.is_none() && upgrade::is_upgrade(&installed, &steps);
     if is_upgrade {
         line("A server saves a snapshot first. If the new version fails, the upgrade is undone.");
@@ -234,12 +237,12 @@ pub(super) fn run(args: &Args) -> Outcome {
     authorize(args)?;
     join::check(&installed, &goal, &steps)?;
     if !is_upgrade && (args.remove || steps.contains(&Step::Copy(plan::BINARY))) {
-        stead_upgrade::files::commit().map_err(failed)?;
+        stead_upgrade::files::commit()?;
     }
     if args.remove {
-        return remove(args, &steps).map(|()| 0).map_err(failed);
+        return remove(args, &steps).map(|()| 0).map_err(Failure::from);
     }
-    for dir in former.map_or_else(|| Ok(Vec::new()), |it| it.retire()).map_err(failed)? {
+    for dir in former.map_or_else(|| Ok(Vec::new()), |it| it.retire())? {
         line(format!("The former state is in {}", dir.display()));
     }
     if !packages.is_empty()
@@ -250,17 +253,17 @@ pub(super) fn run(args: &Args) -> Outcome {
     if is_upgrade {
         upgrade::execute(plan::BINARY, &steps)?;
     } else {
-        steps.iter().try_for_each(install::execute).map_err(failed)?;
+        steps.iter().try_for_each(install::execute)?;
     }
-    conclude(args, &installed, &steps)
+    conclude(request, &installed, &steps)
 }
 
-fn conclude(args: &Args, installed: &InstalledState, steps: &[Step]) -> Outcome {
+fn conclude(request: Request<'_>, installed: &InstalledState, steps: &[Step]) -> Outcome {
     line(if installed.is_masked() {
         "The service is masked, so the agent was not restarted."
     } else if installed.active || steps.contains(&Step::Systemctl(&["start", "stead"])) {
         let is_upgrade = installed.active && !installed.is_packaged;
-        return finish(args, if is_upgrade { "stead is running." } else { NEXT_STEPS });
+        return finish(request, if is_upgrade { "stead is running." } else { NEXT_STEPS });
     } else {
         "The service stays disabled. To start it, run `sudo systemctl enable --now stead`."
     });

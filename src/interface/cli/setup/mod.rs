@@ -1,12 +1,14 @@
 //! The arguments of the `setup` command.
 
+pub(crate) mod compat;
+
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
 use stead_config::Options;
 use stead_remote::Destination;
 
+pub use self::compat::{finish_server_join, ui_host};
 use crate::Host;
 use crate::client::{Client, ClientConfig};
 use crate::connection::Connection;
@@ -15,10 +17,17 @@ use crate::operator::new_server;
 use crate::remote::{cluster, install, join};
 use crate::user::first_login;
 
-/// The value of `-ui-host`. [`Args`] and [`Host`] are released, and cannot gain a field for it.
-static UI_HOST: OnceLock<String> = OnceLock::new();
-/// The value of `-grow`, likewise.
-static GROW: OnceLock<bool> = OnceLock::new();
+/// The flags of a `setup` on this host.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Request<'a> {
+    pub args: &'a Args,
+    pub ui_host: Option<&'a str>,
+    pub grow: bool,
+}
+
+/// The implementation of `setup` on this host.
+pub type Installer<'a> = &'a dyn Fn(Request<'_>) -> Outcome;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Command {
@@ -47,7 +56,12 @@ pub(crate) struct Command {
 }
 
 impl Command {
-    pub(crate) fn run(mut self, host: &Host, connection: &Connection) -> Outcome {
+    pub(crate) fn run(
+        mut self,
+        host: &Host,
+        setup: Installer<'_>,
+        connection: &Connection,
+    ) -> Outcome {
         if join::server(&self.args)?.is_none() && self.listen.is_some() {
             return Err(Failure::new("-listen requires `-join ssh://…`"));
         }
@@ -69,11 +83,7 @@ impl Command {
         if !join::resolve(&mut self.args, self.listen, || check_own_host(host))? {
             return Ok(0);
         }
-        if let Some(name) = self.ui_host {
-            UI_HOST.get_or_init(|| name);
-        }
-        GROW.get_or_init(|| self.grow);
-        (host.setup)(&self.args)
+        setup(Request { args: &self.args, ui_host: self.ui_host.as_deref(), grow: self.grow })
     }
 
     /// Whether the command changes the configuration, and not only the binary.
@@ -122,30 +132,20 @@ fn parse_host(text: &str) -> Result<String, String> {
     })
 }
 
-/// Returns the validated value of `-ui-host`.
-pub fn ui_host() -> Option<&'static str> {
-    UI_HOST.get().map(String::as_str)
-}
-
 /// Waits for the web UI at `host`, and prints its state and the link for the first Admin. `socket`
 /// is the admin socket of a server.
 pub fn print_first_login(socket: &Path, host: &str) -> Outcome {
-    let (runtime, client) = connect(socket)?;
-    runtime.block_on(Box::pin(first_login::run(&client, host)))
+    crate::runtime()?.block_on(Box::pin(first_login::run(&connect(socket), host)))
 }
 
 /// Waits until the server with the admin socket `socket` is a member, and applies `-grow`.
-pub fn finish_server_join(socket: &Path) -> Result<(), Failure> {
-    let (runtime, client) = connect(socket)?;
-    runtime.block_on(Box::pin(new_server::finish(&client, GROW.get() == Some(&true))))
+pub fn await_membership(socket: &Path, grow: bool) -> Result<(), Failure> {
+    crate::runtime()?.block_on(Box::pin(new_server::finish(&connect(socket), grow)))
 }
 
-fn connect(socket: &Path) -> Result<(tokio::runtime::Runtime, Client), Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime
-        .map_err(|error| Failure::with_context("failed to start the async runtime", &error))?;
+fn connect(socket: &Path) -> Client {
     let address = format!("unix://{}", socket.display());
-    Ok((runtime, Client::new(ClientConfig { address, ..ClientConfig::default() })))
+    Client::new(ClientConfig { address, ..ClientConfig::default() })
 }
 
 /// Install, upgrade or remove stead as a systemd service
