@@ -1,4 +1,4 @@
-//! Entry point. Dispatches to the task shim, the standbys, the proxies, the backup worker
+//! Entry point. Dispatches to the task shim, the interim processes, the proxies, the backup worker
 //! or the agent's host checks before any thread or async runtime exists, and otherwise runs the CLI.
 
 use std::process::ExitCode;
@@ -7,9 +7,9 @@ use stead::agent::recovery::scratch;
 use stead::setup::doctor;
 use stead_backup::local::copier;
 use stead_backup::worker;
-use stead_client::{dns_standby, halt};
+use stead_client::{halt, interim_dns};
+use stead_network::interim_rules;
 use stead_network::isolation::keeper;
-use stead_network::rules_standby;
 
 // Relinks the binary when its linker script changes. Tracking the file in `build.rs` would also
 // recompile the library.
@@ -28,8 +28,8 @@ fn main() -> ExitCode {
     let mut words = std::env::args_os();
     match words.nth(1) {
         Some(word) if word == "__shim" => return stead_driver::shim::main(words),
-        Some(word) if word == dns_standby::VERB => return dns_standby::main(words),
-        Some(word) if word == rules_standby::VERB => return rules_standby::main(words),
+        Some(word) if word == interim_dns::VERB => return interim_dns::main(words),
+        Some(word) if word == interim_rules::VERB => return interim_rules::main(words),
         Some(word) if word == keeper::VERB => return keeper::main(),
         Some(word) if word == halt::VERB => return stead::agent::halt(words),
         Some(word) if word == stead_proxy::VERB => return stead_proxy::main(words),

@@ -8,22 +8,12 @@ use std::path::{Component, Path};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use stead_model::{Job, Task, TaskGroup, duration, image_volume, project};
+pub use stead_model::job_meta::{
+    BACKUP_META, DUMP_COVERS_META, DUMP_META, DUMP_TIMEOUT_META, EXCLUDE_META,
+    SNAPSHOT_EXCLUDE_META,
+};
+use stead_model::{Job, Task, TaskGroup, duration, image_volume, job_meta, project};
 use stead_sys::text::excerpt;
-
-/// `true`, `false` or `live`. See [`Mode`].
-pub const BACKUP_META: &str = "stead_backup";
-/// Names of volumes and absolute paths in the task, separated by commas.
-pub const EXCLUDE_META: &str = "stead_backup_exclude";
-/// Task key: a shell command whose output is saved.
-pub const DUMP_META: &str = "stead_backup_dump";
-/// Task key: the timeout of the dump command.
-pub const DUMP_TIMEOUT_META: &str = "stead_backup_dump_timeout";
-/// Task key: the volumes that the dump describes completely, and replaces in the backup.
-pub const DUMP_COVERS_META: &str = "stead_backup_dump_covers";
-/// Like [`EXCLUDE_META`], for the snapshots of updates. Without this key, they omit the entries of
-/// [`EXCLUDE_META`] and all data of a [`Mode::Live`] task.
-pub const SNAPSHOT_EXCLUDE_META: &str = "stead_snapshot_exclude";
 
 const MAX_EXCLUDES: usize = 64;
 const MAX_VALUE_BYTES: usize = 4096;
@@ -56,7 +46,7 @@ impl TaskOptions {
     /// Reads the options. An invalid value is ignored, so that it never leaves data out.
     pub fn of(job: &Job, group: &TaskGroup, task: &Task) -> Self {
         let levels = [&task.meta, &group.meta, &job.meta];
-        let mode = levels.iter().find_map(|meta| meta.get(BACKUP_META));
+        let mode = job_meta::backup(job, group, task).text;
         Self {
             mode: mode.and_then(|text| parse_mode(text).ok()).unwrap_or_default(),
             excludes: entries(job, &levels, EXCLUDE_META),
@@ -79,7 +69,7 @@ impl Purpose {
         if self == Self::Snapshot {
             let levels = [&task.meta, &group.meta, &job.meta];
             let is_live = std::mem::take(&mut options.mode) == Mode::Live;
-            if levels.iter().any(|meta| meta.contains_key(SNAPSHOT_EXCLUDE_META)) {
+            if job_meta::snapshot_exclude(job, group, task).is_set() {
                 options.excludes = entries(job, &levels, SNAPSHOT_EXCLUDE_META);
             } else if is_live {
                 options.excludes = vec![EVERYTHING.to_owned()];
@@ -119,8 +109,8 @@ pub struct Dump {
 impl Dump {
     /// Returns the task's dump command, if it has a valid one.
     pub fn of(task: &Task) -> Option<Self> {
-        let command = parse_command(task.meta.get(DUMP_META)?).ok()?;
-        let timeout = task.meta.get(DUMP_TIMEOUT_META).and_then(|text| parse_timeout(text).ok());
+        let command = parse_command(job_meta::dump(task).text?).ok()?;
+        let timeout = job_meta::dump_timeout(task).text.and_then(|text| parse_timeout(text).ok());
         Some(Self { command, timeout: timeout.unwrap_or(DEFAULT_DUMP_TIMEOUT) })
     }
 }
@@ -172,8 +162,7 @@ pub fn check_value(key: &str, value: &str) -> Result<(), String> {
     match key {
         BACKUP_META => parse_mode(value).map(drop),
         EXCLUDE_META | DUMP_COVERS_META | SNAPSHOT_EXCLUDE_META => parse_excludes(value).map(drop),
-        image_volume::META if matches!(value, "keep" | "discard") => Ok(()),
-        image_volume::META => Err("expected `keep` or `discard`".to_owned()),
+        image_volume::META => job_meta::check(key, value).map_err(|it| format!("expected {it}")),
         DUMP_META => parse_command(value).map(drop),
         DUMP_TIMEOUT_META => parse_timeout(value).map(drop),
         _ => Err(format!(

@@ -4,14 +4,13 @@
 
 use serde_json::Value;
 use stead_image::Reference;
+pub use stead_model::job_meta::FROM_META;
 use stead_model::{Job, host_image};
 
 use crate::details::{Details, TaskImage};
 use crate::local::uses::owner;
 use crate::manifest::{Kind, Manifest};
 
-/// Task key: the image in the job file, which an update or a restore has replaced.
-pub const FROM_META: &str = "stead_auto_update_from";
 /// Hint with the commands that update an image that a restore has pinned.
 pub const UPGRADE_HINT: &str = "`stead job upgrade` or `stead compose up -pull always` updates it";
 

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+pub use stead_model::reason::SHARED_OMITTED;
 use stead_model::{Index, Job, JobKey, Nanos, NodeId, Timestamp};
 pub use stead_operation::phases::UpdatePhase as Phase;
 use stead_view::{ImageChange, UpdateRun};
@@ -19,8 +20,6 @@ const MAX_TRIED: usize = 96;
 const MAX_ORIGINALS: usize = 32;
 /// Number of shared volumes that an explanation names.
 const MAX_NAMED: usize = 4;
-/// Part of the explanation of a rollback that has not restored all volumes.
-pub const SHARED_OMITTED: &str = "but not the volumes that other jobs use";
 
 /// The journal of one update.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

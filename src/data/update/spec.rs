@@ -6,103 +6,19 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use serde::{Deserialize, Serialize};
-use stead_model::{Job, JobType, Task, TaskGroup, host_image, project};
+pub use stead_model::image_pin::{
+    ImageName, MAX_TASKS, Pin, image_of, is_same_repository, pins, tasks,
+};
+pub use stead_model::job_meta::{FROM_META, PAUSED_META, PULLED_META};
+use stead_model::{Job, JobType, Task, TaskGroup, job_meta, project};
 use stead_view::short_image;
 
 use crate::version;
-
-/// Task key: the image in the job file, which an update or a restore has replaced.
-pub const FROM_META: &str = stead_backup::pins::FROM_META;
-/// Job key of one submission, which is not stored: the tasks that leave the images that a restore
-/// has set, separated by commas.
-pub const PULLED_META: &str = "stead_pulled_images";
-/// Group key: the count to restore.
-pub const PAUSED_META: &str = "stead_auto_update_paused";
-/// Maximum number of tasks per job whose images are checked.
-pub const MAX_TASKS: usize = 32;
-
-const MAX_IMAGE_BYTES: usize = 512;
-
-/// The parts of an image reference, as written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ImageName<'a> {
-    pub repository: &'a str,
-    pub tag: &'a str,
-    /// Empty if there is none.
-    pub digest: &'a str,
-}
-
-impl<'a> ImageName<'a> {
-    /// Returns `None` for a reference without a tag to follow: a file, an image ID, a digest
-    /// alone, or one that a node interpolates.
-    pub fn parse(text: &'a str) -> Option<Self> {
-        let is_local = ["oci:", "oci-archive:", "docker-archive:", "sha256:", "localhost/"];
-        let is_local = is_local.iter().any(|prefix| text.starts_with(prefix));
-        if is_local || text.is_empty() || text.len() > MAX_IMAGE_BYTES || text.contains("${") {
-            return None;
-        }
-        let (name, digest) = text.split_once('@').unwrap_or((text, ""));
-        match name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')) {
-            Some((repository, tag)) => Some(Self { repository, tag, digest }),
-            None => digest.is_empty().then_some(Self { repository: name, tag: "latest", digest }),
-        }
-    }
-
-    /// Returns the reference with `tag`, and with `digest` unless that is empty.
-    pub fn with(&self, tag: &str, digest: &str) -> String {
-        let separator = if digest.is_empty() { "" } else { "@" };
-        format!("{}:{tag}{separator}{digest}", self.repository)
-    }
-}
-
-/// An image with a digest that stands for the image in a job file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Pin {
-    pub group: String,
-    pub task: String,
-    /// The image in the job file.
-    pub written: String,
-    pub image: String,
-}
-
-/// Returns all tasks of a job.
-pub fn tasks(job: &Job) -> impl Iterator<Item = (&TaskGroup, &Task)> {
-    job.task_groups.iter().flat_map(|group| group.tasks.iter().map(move |task| (group, task)))
-}
-
-/// Returns the `image` of a container task, unless it is loaded from an archive.
-pub fn image_of(task: &Task) -> Option<&str> {
-    let is_pulled = task.is_container() && !host_image::is_in_task_dir(task);
-    task.config.as_ref().filter(|_| is_pulled)?.get("image")?.as_str()
-}
 
 /// Returns whether the images of a job can be updated. A launch or dispatch follows its parent.
 pub fn is_updatable(job: &Job) -> bool {
     let is_long_running = matches!(job.kind, JobType::Service | JobType::System);
     !job.stop && job.parent_id.is_empty() && (is_long_running || job.is_parent())
-}
-
-/// Returns whether both references name the same repository, as they do across an update.
-pub fn is_same_repository(one: &str, other: &str) -> bool {
-    let names = ImageName::parse(one).zip(ImageName::parse(other));
-    names.is_some_and(|(one, other)| one.repository == other.repository)
-}
-
-/// Returns the pins that updates have written into a job. A submitted job can set [`FROM_META`]
-/// too, so a pin to another repository is ignored.
-pub fn pins(job: &Job) -> Vec<Pin> {
-    let pin = |(group, task): (&TaskGroup, &Task)| {
-        Some(Pin {
-            written: task.meta.get(FROM_META).filter(|it| !it.is_empty())?.clone(),
-            image: image_of(task).filter(|image| image.contains('@'))?.to_owned(),
-            group: group.name.clone(),
-            task: task.name.clone(),
-        })
-    };
-    let is_valid = |pin: &Pin| is_same_repository(&pin.written, &pin.image);
-    tasks(job).filter_map(pin).filter(is_valid).take(MAX_TASKS).collect()
 }
 
 fn task_mut<'a>(job: &'a mut Job, group: &str, task: &str) -> Option<&'a mut Task> {
@@ -114,7 +30,7 @@ fn task_mut<'a>(job: &'a mut Job, group: &str, task: &str) -> Option<&'a mut Tas
 pub fn set_image(job: &mut Job, group: &str, task: &str, image: &str) {
     let Some(task) = task_mut(job, group, task) else { return };
     let Some(old) = image_of(task).map(str::to_owned) else { return };
-    if !old.contains('@') || task.meta.get(FROM_META).is_none_or(String::is_empty) {
+    if !old.contains('@') || job_meta::written_image(task).text.is_none_or(str::is_empty) {
         task.meta.insert(FROM_META.to_owned(), old);
     }
     task.config.get_or_insert_default().insert("image".to_owned(), image.into());
@@ -126,7 +42,7 @@ pub fn apply_pins(job: &mut Job, pins: &[Pin]) -> Vec<String> {
     let mut warnings = Vec::new();
     for Pin { group, task: name, written, image } in pins {
         let task = job.group(group).and_then(|group| group.task(name));
-        let task = task.filter(|task| !task.meta.contains_key(FROM_META));
+        let task = task.filter(|task| !job_meta::written_image(task).is_set());
         let Some(submitted) = task.and_then(image_of).map(str::to_owned) else { continue };
         let shown = short_image(image);
         let names = ImageName::parse(image).zip(ImageName::parse(&submitted));
@@ -164,7 +80,7 @@ pub(crate) fn pause_groups(job: &mut Job, is_selected: impl Fn(&str) -> bool) {
 
 /// Returns whether [`pause`] has stopped a group.
 pub fn is_paused(job: &Job) -> bool {
-    job.task_groups.iter().any(|group| group.meta.contains_key(PAUSED_META))
+    job.task_groups.iter().any(|group| job_meta::paused_count(group).is_set())
 }
 
 /// Undoes [`pause`]. A group that was scaled meanwhile keeps its count. `max_count` limits the

@@ -50,7 +50,10 @@ impl Client {
     }
 
     /// Reads an object to change and write back, so never with a stale read.
-    pub(crate) async fn newest<T, Json: DeserializeOwned>(&self, call: Call<T>) -> Result<Json, ClientError> {
+    pub(crate) async fn newest<T, Json: DeserializeOwned>(
+        &self,
+        call: Call<T>,
+    ) -> Result<Json, ClientError> {
         self.newest_json(&call.target()).await
     }
 

@@ -10,8 +10,8 @@ use stead_compose::stored;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::container::CREATE_META;
-use stead_model::project::{PROJECT_META, is_one_off};
-use stead_model::{Job, JobKey, VariableKey};
+use stead_model::project::is_one_off;
+use stead_model::{Job, JobKey, VariableKey, job_meta};
 use stead_sys::error::ErrorKind;
 
 use crate::problem::Rejection;
@@ -23,7 +23,9 @@ const MAX_NAMED_DIFFERENCES: usize = 5;
 
 /// Whether the job is a project's own, and not a one-off container or a renamed copy.
 pub(crate) fn can_have_record(job: &Job) -> bool {
-    job.meta.get(PROJECT_META) == Some(&job.id) && !is_one_off(job) && is_valid_name(&job.id)
+    job_meta::project(job).text == Some(job.id.as_str())
+        && !is_one_off(job)
+        && is_valid_name(&job.id)
 }
 
 /// Stores the job as it is at `index`, unless its record describes it.

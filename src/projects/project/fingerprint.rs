@@ -8,13 +8,10 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use stead_compose::deploy::RECREATED_META;
 use stead_model::Job;
+pub(crate) use stead_model::job_meta::FROM_META as WRITTEN_IMAGE_META;
+use stead_model::job_meta::PAUSED_META;
 use stead_model::project::HOST_PATHS_META;
 use stead_model::startup::{SKIPPED_META, START_META};
-
-/// Task key with the image of the file, while an update, a restore or a move has pinned another.
-pub(crate) const WRITTEN_IMAGE_META: &str = "stead_auto_update_from";
-/// Group key with the count, while an update has stopped the group.
-const PAUSED_META: &str = "stead_auto_update_paused";
 
 /// Returns a hash of the job's groups. A stop, a start, scaling, an image update and a move do not
 /// change it.

@@ -7,8 +7,7 @@ use stead_compose::convert::{Options, anonymous_volumes};
 use stead_compose::stored;
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
-use stead_model::project::EXTERNAL_VOLUMES_META;
-use stead_model::{Job, image_volume, named_volume};
+use stead_model::{Job, image_volume, job_meta, named_volume};
 
 use crate::Record;
 
@@ -42,7 +41,7 @@ pub fn of_project(record: &Record) -> NodeApiResult<Vec<HostVolume>> {
     let (job, mut names) = (record.job(), BTreeSet::new());
     if let Some(job) = &job {
         names = mounted(job);
-        let external = job.task_groups.iter().filter_map(|it| it.meta.get(EXTERNAL_VOLUMES_META));
+        let external = job.task_groups.iter().filter_map(|it| job_meta::external_volumes(it).text);
         for name in external.flat_map(|list| list.split(' ')) {
             names.remove(name);
         }

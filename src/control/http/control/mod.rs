@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use stead_model::acl::user::{OPERATOR_POLICY, VIEWER_POLICY};
 use stead_model::acl::{Acl, Denied};
 use stead_model::host_volume::HostVolume;
-use stead_model::{Job, JobKey, csi, image_volume, named_volume, project};
+use stead_model::{Job, JobKey, csi, image_volume, job_meta, named_volume, project};
 use stead_server::secrets::implicit_acl;
 use stead_state::State;
 use stead_state::records::Record;
@@ -58,7 +58,7 @@ impl Resource {
 }
 
 fn resources(job: &Job) -> BTreeSet<Resource> {
-    let project = job.meta.get(project::PROJECT_META).map(String::as_str);
+    let project = job_meta::project(job).text;
     let ids = [job.id.as_str(), implicit_acl::owner(job)].into_iter().chain(project);
     let mut found: BTreeSet<_> = ids.map(|id| Resource::Job(id.to_owned())).collect();
     for group in &job.task_groups {
@@ -115,7 +115,7 @@ impl Remains {
             .any(|it| matches!(it.metadata.key.path.as_bytes().get(path.len()), None | Some(b'/')));
         let has_dump = job.task_groups.iter().any(|group| {
             let mut all = group.tasks.iter().map(|it| &it.meta).chain([&group.meta, &job.meta]);
-            all.any(|meta| meta.contains_key("stead_backup_dump"))
+            all.any(|meta| meta.contains_key(job_meta::DUMP_META))
         });
         if kept.is_empty() && !has_variables && !has_dump && !project::is_project(job) {
             return None;

@@ -1,15 +1,13 @@
 //! Checks a submitted job's request for a user namespace.
 //! Pure: no I/O, clock or randomness.
 
-use stead_model::user_namespace::{Decision, Exemption, META, NODE_ATTRIBUTE, Setting, decide};
-use stead_model::{Constraint, Job, project};
+use stead_model::user_namespace::{Decision, Exemption, META, NODE_ATTRIBUTE, decide};
+use stead_model::{Constraint, Job, job_meta, project};
 
 /// Keeps the groups that require a namespace off the nodes without one, which ignore the setting if
 /// they are older. Returns warnings.
 pub(super) fn admit(job: &mut Job) -> Result<Vec<String>, String> {
-    if let Some(Err(expected)) = job.meta.get(META).map(|text| Setting::parse(text)) {
-        return Err(format!("invalid meta `{META}`: expected {expected}"));
-    }
+    job_meta::user_namespace(job).error().map_or(Ok(()), Err)?;
     let (mut warnings, mut requirements) = (Vec::new(), Vec::new());
     for group in &job.task_groups {
         let (name, mut is_required) = (&group.name, false);

@@ -16,7 +16,7 @@ use stead_model::acl::user::VIEWER_POLICY;
 use stead_model::acl::{Capability, Permission};
 use stead_model::container::HOOKS_META;
 use stead_model::project::{COMMAND_KEYS, is_project};
-use stead_model::{Allocation, Job, Service, ServiceRegistration, Task};
+use stead_model::{Allocation, Job, Service, ServiceRegistration, Task, job_meta};
 
 use crate::control::has_policy;
 use crate::query::Query;
@@ -79,7 +79,7 @@ pub(crate) fn mask(text: &mut String) {
 fn mask_meta(meta: &mut BTreeMap<String, String>) {
     meta.remove(HOOKS_META);
     for (key, value) in meta {
-        if !key.starts_with("stead_") || key == "stead_backup_dump" {
+        if !key.starts_with("stead_") || key == job_meta::DUMP_META {
             mask(value);
         }
     }

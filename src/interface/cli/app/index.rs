@@ -49,9 +49,7 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
         Command::Add { name, url, git, branch } => {
             let source = IndexSource { url, is_git: git, branch: branch.unwrap_or_default() };
             let call = calls::add_index(&name).body(&source);
-report(client.call(call.json(), "Error adding the index")
-                    .await?,
-            )
+            report(client.call(call.json(), "Error adding the index").await?)
         }
         Command::List { format } => {
             let all = client.call(calls::indexes().json(), "Error listing the indexes").await?;

@@ -69,10 +69,11 @@ async fn search(client: &Client, words: &str) -> Result<Found, Failure> {
 
 /// Reads an entry. The error for an unknown one names similar entries.
 async fn read(client: &Client, app: &str) -> Result<Value, Failure> {
-    let failure = match client.call(calls::app().json().with("id", app), "Error reading the app").await {
-        Ok(details) => return Ok(details),
-        Err(failure) => failure,
-    };
+    let failure =
+        match client.call(calls::app().json().with("id", app), "Error reading the app").await {
+            Ok(details) => return Ok(details),
+            Err(failure) => failure,
+        };
     let Ok(found) = search(client, app).await else { return Err(failure) };
     let similar: Vec<String> = found.apps.iter().take(5).map(Listing::reference).collect();
     Err(match similar.as_slice() {

@@ -315,7 +315,7 @@ fn choices(launch: &Launch, files: &ProjectArgs, project: &Project) -> Result<Ch
         // This releases the images that a restore has set.
         let names = project.services.iter().map(|service| service.name.as_str());
         let names: Vec<&str> = names.filter(|name| launch.is_named(name)).collect();
-        choices.meta.push((stead_update::spec::PULLED_META.to_owned(), names.join(",")));
+        choices.meta.push((stead_model::job_meta::PULLED_META.to_owned(), names.join(",")));
     }
     Ok(choices)
 }

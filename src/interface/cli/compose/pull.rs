@@ -128,7 +128,7 @@ pub(super) async fn outdated(
         // These run a digest that an update has set, whatever their tag refers to.
         let current = client.find(job.at(v1::job).read_as()).await.unwrap_or_default();
         for (_, task) in super::stack::tasks(&current) {
-            if task.meta.contains_key(stead_update::spec::FROM_META) {
+            if task.meta.contains_key(stead_model::job_meta::FROM_META) {
                 outdated.remove(&task.name);
             }
         }

@@ -197,7 +197,7 @@ fn settings(mut settings: Settings, project: &Project, plan: &Plan, choices: &Ch
         }
     }
     settings.meta.extend(choices.meta.iter().cloned());
-    settings.meta.remove(stead_update::spec::PULLED_META);
+    settings.meta.remove(stead_model::job_meta::PULLED_META);
     settings
 }
 

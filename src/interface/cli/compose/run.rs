@@ -163,7 +163,7 @@ async fn prepare(
     let mut stack = Stack::open(files, &[], connection).await?;
     stack.add_one_offs().await?;
     // The data matches the image that an update, a move or a restore has set.
-    let pins = stack.stored.as_ref().map(stead_update::spec::pins).unwrap_or_default();
+    let pins = stack.stored.as_ref().map(stead_model::image_pin::pins).unwrap_or_default();
     if let Some(pin) =
         pins.into_iter().find(|it| it.task == name && it.written == service.image.as_str())
     {

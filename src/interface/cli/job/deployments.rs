@@ -33,13 +33,15 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
     if args.latest {
-        let latest = client.call(job.at(v1::job_deployment).json(), "Error retrieving deployment").await?;
+        let latest =
+            client.call(job.at(v1::job_deployment).json(), "Error retrieving deployment").await?;
         return args.format.print(latest, |latest: Option<Deployment>| match latest {
             Some(latest) => deployment::status::detail(&latest, args.verbose),
             None => NONE.to_owned(),
         });
     }
-    let all = client.call(job.at(v1::job_deployments).json(), "Error retrieving deployments").await?;
+    let all =
+        client.call(job.at(v1::job_deployments).json(), "Error retrieving deployments").await?;
     args.format.print(all, |all: Vec<Deployment>| {
         if all.is_empty() {
             NONE.to_owned()

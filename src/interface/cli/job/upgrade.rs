@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde_json::json;
 use stead_api_client::v1;
 use stead_model::container::State;
+use stead_model::reason::SHARED_OMITTED;
 use stead_sys::clock;
 use stead_sys::escape::ShellWord;
-use stead_update::record::SHARED_OMITTED;
 use stead_view::{UpdateRun, short_image};
 
 use crate::client::Client;

@@ -40,7 +40,8 @@ async fn leaders(members: &[Member], connection: &Connection) -> BTreeMap<String
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
-    let Members::<Value> { members } = client.call(v1::members().read_as(), "Error querying servers").await?;
+    let Members::<Value> { members } =
+        client.call(v1::members().read_as(), "Error querying servers").await?;
     if let Some(text) = args.format.render(&members)? {
         output::line(text);
         return Ok(0);

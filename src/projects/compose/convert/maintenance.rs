@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 use stead_model::update_policy as policy;
-use stead_model::{duration, sleep, standby};
+use stead_model::{duration, job_meta, sleep, standby};
 
 use super::Context;
 use super::hcl::Value;
@@ -25,7 +25,7 @@ pub(super) fn meta(
         };
         let (key, value) = (format!("stead_{}", rest.replace('-', "_")), text(&extension.value));
         match check(&key, &value) {
-            Ok(()) if key == "stead_backup_dump" => meta.push((key, values.script(&value))),
+            Ok(()) if key == job_meta::DUMP_META => meta.push((key, values.script(&value))),
             Ok(()) => meta.push((key, value.into())),
             Err(expected) => {
                 let hint = format!("expected {expected}");
@@ -80,19 +80,13 @@ pub(super) fn text(value: &Json) -> String {
 /// Fails with a description of the expected value.
 fn check(key: &str, value: &str) -> Result<(), &'static str> {
     match key {
-        "stead_backup" if !matches!(value, "true" | "false" | "live") => {
+        job_meta::BACKUP_META if !matches!(value, "true" | "false" | "live") => {
             Err("`true`, `false` or `live`")
         }
-        stead_model::image_volume::META if !matches!(value, "keep" | "discard") => {
-            Err("`keep` or `discard`")
-        }
-        "stead_backup_dump_timeout" if duration::parse(value).is_err() => {
+        job_meta::DUMP_TIMEOUT_META if duration::parse(value).is_err() => {
             Err("a duration such as `1h`")
         }
-        sleep::AFTER_META => sleep::parse_after(value).map(drop),
-        sleep::IGNORE_PATHS_META => sleep::parse_paths(value).map(drop),
-        sleep::GROUP_META if !matches!(value, "true" | "false") => Err("`true` or `false`"),
         _ if key.starts_with(policy::KEY) => policy::check_value(key, value),
-        _ => Ok(()),
+        _ => job_meta::check(key, value),
     }
 }

@@ -5,12 +5,11 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+pub(super) use stead_model::job_meta::PUBLIC_META;
 use stead_model::{Items, Job, TaskGroup};
 
 /// Key in a service's `meta` with the `-domain` options that it serves, separated by spaces.
 pub(super) const DOMAINS_META: &str = "stead_domains";
-/// Key in a task's `meta` with its `-public` options, separated by spaces.
-pub(super) const PUBLIC_META: &str = "stead_public_ports";
 /// The attribute of the constraint that pins a project to its node.
 pub(super) const NODE_ATTRIBUTE: &str = "${node.unique.id}";
 

@@ -2,6 +2,7 @@
 //! [`stead_model::user_namespace`].
 
 use serde_json::Value as Json;
+use stead_model::job_meta;
 use stead_model::user_namespace::{META, Mode, Setting};
 
 use super::Context;
@@ -17,7 +18,7 @@ use crate::project::Service;
 pub(crate) const KEY: &str = "x-stead-user-namespace";
 /// Job key: the setting that applies without [`KEY`], fixed at the job's creation. `deploy` passes
 /// it as an extension of this name, which is null for a job from before user namespaces.
-pub(crate) const DEFAULT_META: &str = "stead_user_namespace_default";
+pub(crate) const DEFAULT_META: &str = job_meta::USER_NAMESPACE_DEFAULT_META;
 
 fn read(project: &Project, key: &str) -> Option<Setting> {
     Setting::parse(&text(&project.extensions.get(key)?.value)).ok()

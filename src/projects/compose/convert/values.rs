@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use sha2::{Digest as _, Sha256};
+pub use stead_model::job_meta::VALUES_DIGEST_META as DIGEST_META;
 use stead_model::{Items, credential};
 
 use super::hcl::{Template, Value};
@@ -18,8 +19,6 @@ use crate::project::Part;
 pub(super) const SECRET_LABEL: &str = "env";
 /// The item that salts the digest of the others. It marks a variable as written by a conversion.
 pub const SALT_ITEM: &str = "stead_salt";
-/// Task key with the [`values_digest`] of the task's variable.
-pub const DIGEST_META: &str = "stead_values_digest";
 /// Limits of a variable.
 pub(super) const MAX_VARIABLE_BYTES: usize = 64 << 10;
 pub(super) const MAX_PATH_BYTES: usize = 128;

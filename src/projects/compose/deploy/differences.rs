@@ -9,7 +9,7 @@ use stead_api::diff::DiffType;
 use stead_model::project::{
     EXTERNAL_VOLUMES_META, HEALTHCHECK_META, HOST_PATHS_META, PULL_POLICY_META,
 };
-use stead_model::{container, startup};
+use stead_model::{container, job_meta, startup};
 
 use super::Plan;
 use crate::convert::DIGEST_META;
@@ -21,7 +21,7 @@ const TRANSIENT_META: [&str; 6] = [
     container::CREATE_META,
     HOST_PATHS_META,
     PULL_POLICY_META,
-    "stead_dependencies_digest",
+    job_meta::DEPENDENCIES_DIGEST_META,
 ];
 
 /// A job's diff, or any of its parts.

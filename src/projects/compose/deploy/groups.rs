@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+pub use stead_model::job_meta::RECREATED_META;
 use stead_model::named_volume::named_mounts;
 use stead_model::project::DEPENDS_ON_META;
 use stead_model::startup::{SKIPPED_META, START_META};
@@ -14,9 +15,6 @@ use stead_view::JobPlan;
 use super::differences::Diff;
 use super::{Choices, Error, Orphans, Request};
 use crate::Project;
-
-/// Group key with the time of the last forced replacement. Changing it replaces the group.
-pub const RECREATED_META: &str = "stead_recreated";
 
 /// Group key with the external volumes that the group mounts, separated by spaces. It protects them
 /// from a `down` that has no files.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use stead_api_client::v1;
-use stead_model::Job;
 use stead_model::endpoint::{ENDPOINT_META, Planned};
 use stead_model::reason::{Refusal, WarningKind};
+use stead_model::{Job, job_meta};
 use stead_view::{JobPlan, WriteResult};
 
 use super::api::{Adapter, Namespace, failed_to, unexpected};
@@ -387,7 +387,7 @@ impl Plan {
         let Some(task) = found else { return false };
         let from = if image == written { "" } else { written };
         task["Config"]["image"] = json!(image);
-        task["Meta"]["stead_auto_update_from"] = json!(from);
+        task["Meta"][job_meta::FROM_META] = json!(from);
         self.changes.insert(service.to_owned(), Change::Update);
         let outdated = format!("task {service:?} keeps the image");
         let kept = self.dry_run.warnings.lines().filter(|line| !line.contains(&outdated));

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use stead_api_client::v1;
-use stead_model::Job;
-use stead_model::project::{DESCRIPTION, PROJECT_META, directory};
+use stead_model::project::{DESCRIPTION, directory};
+use stead_model::{Job, job_meta};
 
 use super::api::{Namespace, unexpected};
 use super::{Api, Error};
@@ -37,7 +37,7 @@ pub(super) fn decode_job(json: &Value) -> Result<Job, Error> {
 
 /// Fails if the stored job is not a project.
 pub(super) fn options_of(job: &Job) -> Result<Options, Error> {
-    if !job.meta.contains_key(PROJECT_META) {
+    if !job_meta::project(job).is_set() {
         let message = format!("the job `{}` exists, and is not a Compose project", job.id);
         return Err(Error::refused(message, "give the project another name, or delete that job"));
     }

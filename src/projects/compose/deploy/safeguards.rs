@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use stead_model::{Job, Service};
+use stead_model::{Job, Service, job_meta};
 use stead_routes::Settings;
 use stead_routes::routes::Source;
 
@@ -14,8 +14,8 @@ use crate::{Diagnostic, Location};
 
 /// Task keys, with their descriptions.
 const SETTINGS: [(&str, &str); 2] = [
-    ("stead_backup_dump", "dump command for backups"),
-    ("stead_auto_update", "automatic update setting"),
+    (job_meta::DUMP_META, "dump command for backups"),
+    (job_meta::UPDATE_META, "automatic update setting"),
 ];
 
 /// Labels that restrict access, with their descriptions.

@@ -1,12 +1,11 @@
 //! Reconstructs a service's process, privileges and limits.
 
 use serde_json::{Value, json};
+use stead_model::job_meta::{self, FROM_META};
 use stead_model::project::{CPU_LIMIT_META, PULL_POLICY_META};
 
 use super::{Service, block, entries, list, literal, other, text};
 
-/// Task key with the image of the file, if an update or a restore has replaced it.
-const FROM_META: &str = "stead_auto_update_from";
 /// The keys that the driver's `config` has under the same name.
 const SAME_KEYS: &str = "platform entrypoint group_add init tty hostname domainname extra_hosts \
     mac_address privileged cap_add cap_drop security_opt runtime shm_size pids_limit oom_score_adj \
@@ -28,8 +27,8 @@ const RENAMED_KEYS: [(&str, &str); 12] = [
 ];
 /// Starts of the `meta` keys that come from `x-stead-…`.
 const EXTENSIONS: [&str; 5] = [
-    "stead_backup",
-    "stead_auto_update",
+    job_meta::BACKUP_META,
+    job_meta::UPDATE_META,
     "stead_snapshot",
     stead_model::image_volume::META,
     stead_model::sleep::GROUP_META,

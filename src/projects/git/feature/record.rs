@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use stead_feature::{Grant, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::{MAINTENANCE_NAMESPACE, Secret};
+pub(super) use stead_model::job_meta::GIT_META as JOB_META;
 use stead_model::{Index, JobKey, VariableKey};
 use stead_state::{RowKey, Topic};
 use stead_sys::error::ErrorKind;
@@ -16,8 +17,6 @@ use crate::fetch::Remote;
 
 pub(super) const PREFIX: &str = "git/repositories/";
 pub(super) const MAX_HISTORY: usize = 20;
-/// Key in the `meta` of a job from a job file, with the name of its repository.
-pub(super) const JOB_META: &str = "stead_git";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -6,7 +6,7 @@ use stead_model::bind_mount::bind_mounts;
 use stead_model::named_volume::Backing;
 use stead_model::standby::{KEYS, STANDBY_META, Settings};
 use stead_model::volume_use::VolumeUse;
-use stead_model::{Job, TaskGroup, project};
+use stead_model::{Job, TaskGroup, job_meta, project};
 use stead_state::State;
 use stead_sys::text::excerpt;
 
@@ -19,7 +19,7 @@ pub(crate) fn of(job: &Job, state: Option<&State>, voters: Option<usize>) -> Vec
     let mut found = Vec::new();
     for key in job.meta.keys() {
         if KEYS.iter().any(|it| it.0 == key) {
-            if !job.meta.contains_key(STANDBY_META) {
+            if !job_meta::standby(job).is_set() {
                 found.push(format!("{key} has no effect without {STANDBY_META}"));
             }
         } else if KEYS.iter().any(|it| key.starts_with(it.0)) {
@@ -29,7 +29,7 @@ pub(crate) fn of(job: &Job, state: Option<&State>, voters: Option<usize>) -> Vec
     }
     let Some(settings) = Settings::of(job) else {
         let had_copy = state.and_then(|it| Settings::of(it.job(&job.key())?)).is_some();
-        if had_copy && !job.meta.contains_key(STANDBY_META) {
+        if had_copy && !job_meta::standby(job).is_set() {
             found.push(
                 "this version requests no standby copy, so the copy goes to the trash".to_owned(),
             );

@@ -104,8 +104,11 @@ pub(super) async fn restart(cx: &Context) -> Result<Outcome> {
 
 async fn restart_one(cx: &Context, id: &str) -> Result<Value> {
     let body = json!({});
-    let response =
-        tokio::time::timeout(RESTART_TIMEOUT, cx.api.call(v1::restart_alloc(id).body(&body).json())).await;
+    let response = tokio::time::timeout(
+        RESTART_TIMEOUT,
+        cx.api.call(v1::restart_alloc(id).body(&body).json()),
+    )
+    .await;
     response.unwrap_or_else(|_| {
         let id = format::short_id(id);
         Err(UiError::internal(format!("The node of allocation {id} did not respond.")))

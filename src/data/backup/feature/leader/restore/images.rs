@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_image::{Digest, Reference};
-use stead_model::{Job, Node, NodeId, project};
+use stead_model::{Job, Node, NodeId, job_meta};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
 
@@ -116,7 +116,7 @@ fn of_job(job: &Job, details: &Details) -> Vec<LocalImage> {
             images.extend(
                 details.local_images.iter().filter(|it| it.task.is_same(&defined)).cloned(),
             );
-            let policy = task.meta.get(project::PULL_POLICY_META).map(String::as_str);
+            let policy = job_meta::pull_policy(task).text;
             let is_local =
                 matches!(policy, Some("build" | "never")) && !defined.image.contains('@');
             if images.len() == count && is_local && group.count > 0 {

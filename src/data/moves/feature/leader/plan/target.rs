@@ -7,12 +7,12 @@ use std::sync::Arc;
 use stead_backup::feature::node::trash;
 use stead_feature::{IntoApi as _, Store, fail, now};
 use stead_http::node_api::NodeApiResult;
-use stead_model::endpoint::{Endpoint, HOST_LINKS_META, Planned};
+use stead_model::endpoint::{Endpoint, Planned};
 use stead_model::host_volume::plugin_attribute;
 use stead_model::node::Eligibility;
 use stead_model::reason::Filter;
 use stead_model::volume_claim::VolumeLocality;
-use stead_model::{AllocMetric, Allocation, ClientStatus, Node, project};
+use stead_model::{AllocMetric, Allocation, ClientStatus, Node, job_meta, project};
 use stead_state::{Operation, State};
 use stead_sys::error::{Error, ErrorKind};
 use stead_view::{Move, MoveRequest};
@@ -105,10 +105,8 @@ pub(super) async fn check_subnets(
 ) -> NodeApiResult<()> {
     for key in journal.jobs() {
         let Some(job) = remote.store.0.state().job(&key).cloned() else { continue };
-        let groups = job
-            .task_groups
-            .iter()
-            .filter(|it| it.count > 0 && it.meta.contains_key(HOST_LINKS_META));
+        let groups =
+            job.task_groups.iter().filter(|it| it.count > 0 && job_meta::host_links(it).is_set());
         let endpoints: Vec<_> = groups.map(Endpoint::of).collect();
         if endpoints.is_empty() {
             continue;
