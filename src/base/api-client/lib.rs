@@ -62,6 +62,11 @@ impl<T> Call<T> {
         self.query(&[(name, value)])
     }
 
+    /// Adds a query parameter if it has a value.
+    pub fn with_some(self, name: &str, value: Option<&str>) -> Self {
+        self.query(value.map(|value| (name, value)).as_slice())
+    }
+
     /// Adds query parameters.
     pub fn query(mut self, pairs: &[(&str, &str)]) -> Self {
         self.query.extend(pairs.iter().map(|&(name, value)| (name.into(), value.into())));
@@ -149,6 +154,23 @@ macro_rules! routes {
         #[doc = concat!("`", stringify!($method), " /v1/", $pattern, "`")]
         pub fn $name($($arg: &str),*) -> $crate::Call<$response> {
             $crate::Call::new($crate::Method::$method, $pattern, &[$($arg),*])
+        }
+    )*};
+}
+
+/// Defines the parts of responses that a crate reads, for `stead_api::decode`. The first token is
+/// the case of the keys, and `as` gives a field another key. Responses may hold secrets, so the
+/// structs lack `Debug`.
+#[macro_export]
+macro_rules! views {
+    ($case:tt $($(#[$meta:meta])* struct $name:ident {
+        $($(#[$inner:meta])* $field:ident $(as $key:tt)?: $type:ty),* $(,)?
+    })*) => {$(
+        #[derive(Clone, Default, serde::Deserialize)]
+        #[serde(default, rename_all = $case)]
+        $(#[$meta])*
+        pub(crate) struct $name {
+            $($(#[$inner])* $(#[serde(rename = $key)])? pub(crate) $field: $type),*
         }
     )*};
 }

@@ -1,6 +1,6 @@
 //! The error of a request to a node, which the client returns and the HTTP layer renders.
 
-use crate::error::ErrorKind;
+use crate::error::{Error, ErrorKind};
 
 /// Failure of a request to a node's API.
 #[derive(Debug, thiserror::Error)]
@@ -10,4 +10,10 @@ pub struct NodeApiError {
     pub kind: ErrorKind,
     /// Human-readable message. Nomad's text where clients match on it.
     pub text: String,
+}
+
+impl From<Error> for NodeApiError {
+    fn from(error: Error) -> Self {
+        Self { kind: error.kind, text: error.to_string() }
+    }
 }

@@ -57,17 +57,6 @@ pub fn fail(kind: ErrorKind, text: impl Into<String>) -> NodeApiError {
     NodeApiError { kind, text: text.into() }
 }
 
-/// Converts an [`Error`] into the error of a response, which has the hint in its text.
-pub trait IntoApi {
-    fn into_api(self) -> NodeApiError;
-}
-
-impl IntoApi for Error {
-    fn into_api(self) -> NodeApiError {
-        fail(self.kind, self.to_string())
-    }
-}
-
 /// Encodes a JSON response.
 pub fn respond(value: &impl Serialize) -> NodeApiResult<FeatureResponse> {
     let value = serde_json::to_value(value);

@@ -1,18 +1,19 @@
 //! The flags that filter and paginate a list.
 
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use stead_api_client::Call;
 use stead_sys::escape::ShellWord;
 
 use super::client::Client;
-use super::exit::Outcome;
+use super::exit::{Failure, Outcome};
 use super::output;
 use super::output_format::OutputFormat;
 use super::request::failed;
 
-/// Filter, pagination and output flags of a list
+// The flags that select one page of a list.
 #[derive(Debug, clap::Args)]
-pub(super) struct PagedList {
+pub(super) struct Paging {
     /// Filter expression that results must match
     #[arg(long)]
     filter: Option<String>,
@@ -22,6 +23,29 @@ pub(super) struct PagedList {
     /// Pagination token printed by the previous page
     #[arg(long)]
     page_token: Option<String>,
+}
+
+impl Paging {
+    /// Returns the page's JSON, and the token of the next page.
+    pub(super) async fn read<T>(
+        &self,
+        client: &Client,
+        list: Call<T>,
+        context: &str,
+    ) -> Result<(Value, String), Failure> {
+        let list = list.with_some("filter", self.filter.as_deref());
+        let list = list.with_some("per_page", self.per_page.as_deref());
+        let list = list.with_some("next_token", self.page_token.as_deref());
+        let response = client.respond(&list).await.map_err(failed(context))?;
+        Ok((response.json().map_err(failed(context))?, response.next_token))
+    }
+}
+
+/// Filter, pagination and output flags of a list
+#[derive(Debug, clap::Args)]
+pub(super) struct PagedList {
+    #[command(flatten)]
+    paging: Paging,
     #[command(flatten)]
     format: OutputFormat,
 }
@@ -35,17 +59,10 @@ impl PagedList {
         context: &str,
         describe: impl FnOnce(T) -> String,
     ) -> Outcome {
-        let given = [
-            ("filter", &self.filter),
-            ("per_page", &self.per_page),
-            ("next_token", &self.page_token),
-        ];
-        let query: Vec<(&str, &str)> =
-            given.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))).collect();
-        let response = client.respond(&call.query(&query)).await.map_err(failed(context))?;
-        self.format.print(response.json().map_err(failed(context))?, describe)?;
-        if !response.next_token.is_empty() {
-            let text = next_page(&response.next_token);
+        let (json, next_token) = self.paging.read(client, call, context).await?;
+        self.format.print(json, describe)?;
+        if !next_token.is_empty() {
+            let text = next_page(&next_token);
             if self.format.is_given() { output::note(text) } else { output::line(text) }
         }
         Ok(0)

@@ -5,7 +5,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -14,7 +13,7 @@ use stead_remote::RemoteError;
 use stead_remote::destination::SCHEME as SSH_SCHEME;
 use stead_sys::error::chain;
 
-use super::client::{BodyStream, Client, ClientError, Query, RequestBody, Response, buffered};
+use super::client::{BodyStream, Client, ClientError, RequestBody, Response, buffered};
 use super::compat;
 use super::exit::Failure;
 
@@ -116,77 +115,6 @@ pub(super) fn decode_versions(
     history: &stead_view::JobVersions,
 ) -> Result<Vec<stead_view::Job>, Failure> {
     history.versions.iter().cloned().map(decode).collect()
-}
-
-/// Sends a GET request and decodes the response. With `T = Value` the JSON is unchanged.
-pub(super) async fn get<T: DeserializeOwned>(
-    client: &Client,
-    path: &str,
-    query: &Query<'_>,
-    context: &str,
-) -> Result<T, Failure> {
-    decode(client.get_json(path, query).await.map_err(failed(context))?)
-}
-
-/// Like [`get`], for optional information: any error gives `None`.
-pub(super) async fn try_get<T: DeserializeOwned>(
-    client: &Client,
-    path: &str,
-    query: &Query<'_>,
-) -> Option<T> {
-    decode(client.get_json(path, query).await.ok()?).ok()
-}
-
-/// Whether the agent reports that there is no object at `path`. Any other error gives false.
-pub(super) async fn is_missing(client: &Client, path: &str) -> bool {
-    matches!(client.get(path, &[]).await, Err(ClientError::Status { status: 404, .. }))
-}
-
-/// Sends a blocking query that returns once the result is newer than `index`, and updates `index`.
-///
-/// Cancel-safe: `index` only changes when a response has arrived.
-pub(super) async fn watch<T: DeserializeOwned>(
-    client: &Client,
-    path: &str,
-    query: &Query<'_>,
-    index: &mut u64,
-    context: &str,
-) -> Result<T, Failure> {
-    let after = index.to_string();
-    let query = [query, &[("index", after.as_str())]].concat();
-    let response = client.get(path, &query).await.map_err(failed(context))?;
-    *index = response.index;
-    decode(response.json().map_err(failed(context))?)
-}
-
-/// Sends a request without a body and decodes the response.
-pub(super) async fn send<T: DeserializeOwned>(
-    client: &Client,
-    method: Method,
-    path: &str,
-    query: &Query<'_>,
-    context: &str,
-) -> Result<T, Failure> {
-    let response = client.send(method, path, query, None).await;
-    decode(response.and_then(|response| response.json()).map_err(failed(context))?)
-}
-
-/// Sends `body` with PUT and returns the response's JSON, which is null if the response is empty.
-pub(super) async fn put(
-    client: &Client,
-    path: &str,
-    query: &Query<'_>,
-    body: &Value,
-    context: &str,
-) -> Result<Value, Failure> {
-    let body = Bytes::from(body.to_string());
-    let response =
-        client.send(Method::PUT, path, query, Some(body)).await.map_err(failed(context))?;
-    if response.body.is_empty() {
-        Ok(Value::Null)
-    } else {
-        response.json().map_err(failed(context))
-    }
 }
 
 /// Returns a function that converts a request error to a failure, with a hint where one applies.

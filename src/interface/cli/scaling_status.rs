@@ -25,8 +25,8 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: &Args, client: &Client) -> Outcome {
-    let context = "Error querying the autoscaler";
-    let mut response = client.call(v1::autoscaler().json(), context).await?;
+    let mut response =
+        client.call(v1::autoscaler().json(), "Error querying the autoscaler").await?;
     let Some(name) = &args.name else {
         return args.format.print(response, |status: AutoscalerStatus| overview(&status));
     };

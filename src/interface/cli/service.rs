@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::Value;
 use stead_api_client::v1;
 use stead_model::service::ServiceRegistration;
 use stead_view::status::CheckStatus;
@@ -16,7 +15,7 @@ use super::exit::{Failure, Outcome};
 use super::format;
 use super::output::{self, pairs, row, table};
 use super::output_format::OutputFormat;
-use super::request::{decode, failed};
+use super::request::decode;
 
 /// Timeout for fetching check results from a node.
 const CHECKS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,15 +40,8 @@ pub(super) struct InfoArgs {
     /// Service name
     #[arg(value_name = "service_name")]
     name: String,
-    /// Filter expression that results must match
-    #[arg(long)]
-    filter: Option<String>,
-    /// Maximum number of results per page [default: no limit]
-    #[arg(long)]
-    per_page: Option<String>,
-    /// Pagination token printed by the previous page
-    #[arg(long)]
-    page_token: Option<String>,
+    #[command(flatten)]
+    paging: crate::paging::Paging,
     #[command(flatten)]
     format: OutputFormat,
     /// Show full IDs
@@ -116,17 +108,9 @@ fn names_table(namespaces: &[NamespaceServices], all_namespaces: bool) -> String
 }
 
 async fn info(args: InfoArgs, connection: &Connection) -> Outcome {
-    let mut query = Vec::new();
-    for (key, value) in
-        [("filter", &args.filter), ("per_page", &args.per_page), ("next_token", &args.page_token)]
-    {
-        query.extend(value.iter().map(|value| (key, value.as_str())));
-    }
     let context = "Error listing service registrations";
     let client = connection.client();
-    let response =
-        client.respond(&v1::service(&args.name).query(&query)).await.map_err(failed(context))?;
-    let json: Value = response.json().map_err(failed(context))?;
+    let (json, next_token) = args.paging.read(&client, v1::service(&args.name), context).await?;
     let instances: Vec<ServiceRegistration> = decode(json.clone())?;
     if instances.is_empty() {
         let name = &args.name;
@@ -162,10 +146,9 @@ async fn info(args: InfoArgs, connection: &Connection) -> Outcome {
         ));
         output::note(format!("hint: run `stead alloc checks {alloc}`"));
     }
-    if !response.next_token.is_empty() {
-        let token = &response.next_token;
+    if !next_token.is_empty() {
         output::note(format!(
-            "More results are available: repeat the command with -page-token {token}"
+            "More results are available: repeat the command with -page-token {next_token}"
         ));
     }
     Ok(0)

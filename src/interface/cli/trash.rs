@@ -95,8 +95,8 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
                     .await?;
             }
             let (ids, context) = (ids.join(","), "Error putting the data back");
-            let query = [("id", ids.as_str())];
-            let started = client.call(v1::restore_trash().query(&query), context).await?;
+            let started =
+                client.call(v1::restore_trash().with("id", ids.as_str()), context).await?;
             operation::finish(client, started, detach, &format).await
         }
         Command::Empty { ids, yes, format } => {

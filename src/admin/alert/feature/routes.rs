@@ -3,7 +3,7 @@
 use std::sync::PoisonError;
 
 use futures::future::join_all;
-use stead_feature::{IntoApi as _, Route, Store, decode, fail, now, respond, routes};
+use stead_feature::{Route, Store, decode, fail, now, respond, routes};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::acl::Level::{Read, Write};
@@ -83,7 +83,7 @@ async fn add(cx: &Alerts, store: &Store, request: &FeatureRequest<'_>) -> NodeAp
     let check = |config: &Config| match config.channels.contains_key(&name) {
         true if !replaces => {
             let text = format!("channel `{name}` exists");
-            Err(Error::conflict(text).hint("choose another -name, or pass -replace").into_api())
+            Err(Error::conflict(text).hint("choose another -name, or pass -replace").into())
         }
         false if config.channels.len() >= MAX_CHANNELS => {
             Err(fail(ErrorKind::Invalid, format!("at most {MAX_CHANNELS} channels can be added")))
@@ -182,7 +182,7 @@ async fn test(cx: &Alerts, store: &Store, name: &str) -> NodeApiResult<Vec<Alert
     results.extend(heartbeat);
     match name {
         _ if !results.is_empty() => Ok(results),
-        "" => Err(Error::invalid("no channel exists").hint("run `stead alert add`").into_api()),
+        "" => Err(Error::invalid("no channel exists").hint("run `stead alert add`").into()),
         _ => Err(not_found(name)),
     }
 }
@@ -204,5 +204,5 @@ fn test_failed(error: &str) -> NodeApiError {
 
 fn not_found(name: &str) -> NodeApiError {
     let text = format!("channel {name:?} not found");
-    Error::not_found(text).hint("run `stead alert list`").into_api()
+    Error::not_found(text).hint("run `stead alert list`").into()
 }

@@ -16,20 +16,3 @@ routes! {
     vault_config() = GET "vault/config" -> StoreConfig;
     set_vault_config() = PUT "vault/config" -> Ignored;
 }
-
-/// Defines the parts of responses that a crate reads, for `stead_api::decode`. The first token is
-/// the case of the keys, and `as` gives a field another key. Responses may hold secrets, so the
-/// structs lack `Debug`.
-#[macro_export]
-macro_rules! views {
-    ($case:tt $($(#[$meta:meta])* struct $name:ident {
-        $($(#[$inner:meta])* $field:ident $(as $key:tt)?: $type:ty),* $(,)?
-    })*) => {$(
-        #[derive(Clone, Default, serde::Deserialize)]
-        #[serde(default, rename_all = $case)]
-        $(#[$meta])*
-        pub(crate) struct $name {
-            $($(#[$inner])* $(#[serde(rename = $key)])? pub(crate) $field: $type),*
-        }
-    )*};
-}

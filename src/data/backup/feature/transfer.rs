@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use stead_feature::{IntoApi as _, fail};
+use stead_feature::fail;
 use stead_http::feature_api::FeatureResponse;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_sys::error::{Error, ErrorKind};
@@ -36,7 +36,7 @@ impl<const N: usize> Slots<N> {
         let taken = tokio::time::timeout(SLOT_TIMEOUT, Arc::clone(&self.0).acquire_owned()).await;
         taken.ok().and_then(Result::ok).ok_or_else(|| {
             let text = format!("{N} downloads are running");
-            Error::new(ErrorKind::Busy, text).hint("wait for one to finish").into_api()
+            Error::new(ErrorKind::Busy, text).hint("wait for one to finish").into()
         })
     }
 }

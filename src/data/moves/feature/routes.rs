@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use stead_feature::{IntoApi as _, Route, Store, decode, respond, routes};
+use stead_feature::{Route, Store, decode, respond, routes};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Capability::{PlanJob, SubmitJob};
@@ -105,7 +105,7 @@ async fn cancel(cx: &Moves, store: &Store, id: &str) -> NodeApiResult<Move> {
 fn find(store: &Store, id: &str) -> NodeApiResult<Journal> {
     Journal::load(store, id)?.ok_or_else(|| {
         let text = format!("no move has the ID `{}`", excerpt(id));
-        Error::not_found(text).hint("see `stead volume moves list`").into_api()
+        Error::not_found(text).hint("see `stead volume moves list`").into()
     })
 }
 
@@ -137,7 +137,7 @@ async fn start(cx: &Moves, store: &Store, http: FeatureRequest<'_>) -> NodeApiRe
         Journal::list(store)?.into_iter().partition(|journal| journal.step == Step::Done);
     let busy = |other: &Journal| {
         let text = format!("move {} has not ended", other.view.id);
-        Error::conflict(text).hint("see `stead volume moves list`").into_api()
+        Error::conflict(text).hint("see `stead volume moves list`").into()
     };
     let is_active = |journal: &&Journal| journal.step.is_active() && journal.step != Step::Discard;
     let active: Vec<&Journal> = open.iter().filter(is_active).collect();
@@ -163,7 +163,7 @@ async fn start(cx: &Moves, store: &Store, http: FeatureRequest<'_>) -> NodeApiRe
     if open.len() >= MAX_OPEN_MOVES {
         let text = format!("{MAX_OPEN_MOVES} moves are running or keep an old copy");
         let hint = "see `stead volume moves list`";
-        return Err(Error::new(ErrorKind::Busy, text).hint(hint).into_api());
+        return Err(Error::new(ErrorKind::Busy, text).hint(hint).into());
     }
     for old in &ended[..ended.len().saturating_sub(MAX_ENDED_MOVES - 1)] {
         old.delete(store).await?;

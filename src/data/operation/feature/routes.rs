@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use stead_feature::calls::within;
-use stead_feature::{IntoApi as _, Route, Store, fail, respond, routes};
+use stead_feature::{Route, Store, fail, respond, routes};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Level::Read;
 use stead_sys::error::{Error, ErrorKind};
@@ -49,7 +49,7 @@ impl Engine {
                 found.len(),
                 excerpt(prefix)
             );
-            return Err(Error::not_found(text).hint("see `stead operation list`").into_api());
+            return Err(Error::not_found(text).hint("see `stead operation list`").into());
         };
         let (request, response) = oneshot::channel();
         let cancelled = async {

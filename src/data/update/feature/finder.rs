@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use stead_feature::{IntoApi as _, fail};
+use stead_feature::fail;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_image::{Build, Digest, ImageError, Platform, Reference, Request, Store};
 use stead_sys::error::{Error, ErrorKind};
@@ -196,7 +196,7 @@ impl Finder<'_> {
         let text =
             format!("the {MAX_CANDIDATES} highest tags are old or have no image for this platform");
         let hint = "set `stead_auto_update` to a range that excludes them";
-        Err(Error::invalid(text).hint(hint).into_api())
+        Err(Error::invalid(text).hint(hint).into())
     }
 
     fn running_id(&self) -> Option<Digest> {

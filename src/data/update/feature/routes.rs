@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use stead_feature::{IntoApi as _, Route, Store, decode_or_default, fail, respond, routes};
+use stead_feature::{Route, Store, decode_or_default, fail, respond, routes};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse, Resource};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Capability::{ReadJob, SubmitJob};
@@ -185,7 +185,7 @@ async fn roll_back(
     let Some(kept) = read_record(store, &job.key())?.kept else {
         let text = "the job has no update of the last 7 days with a snapshot";
         let hint = "`stead job revert` restores an image, and `stead backup restore` restores data";
-        return Err(Error::conflict(text).hint(hint).into_api());
+        return Err(Error::conflict(text).hint(hint).into());
     };
     // A snapshot that is not in the trash is still staged under the ID of its update.
     let id = if kept.keeps_snapshot { kept.run.id.clone() } else { stead_sys::ids::uuid() };
@@ -202,7 +202,7 @@ async fn roll_back(
         let text = "the job's tasks or image repositories have changed since the snapshot was \
                     taken";
         let hint = "`stead trash restore` and `stead backup restore` restore data";
-        return Err(Error::conflict(text).hint(hint).into_api());
+        return Err(Error::conflict(text).hint(hint).into());
     }
     let update = run::Update { journal, is_undo: true, no_trash, ..run::Update::default() };
     run::start(cx, store, &update).await?;

@@ -4,7 +4,6 @@ use std::sync::PoisonError;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
-use stead_feature::IntoApi as _;
 use stead_http::node_api::NodeApiResult;
 use stead_image::{Reference, Request};
 use stead_model::AllocId;
@@ -57,7 +56,7 @@ pub async fn stored_image(cx: &Updates, query: ImageQuery) -> NodeApiResult<Stor
         let source = Box::pin(cx.node()?.image_source(alloc.as_str(), &task));
         let source = tokio::time::timeout(SOURCE_TIMEOUT, source).await.map_err(|_| {
             let text = format!("task {task} waits for its templates");
-            Error::unavailable(text).hint("see `stead job status`").into_api()
+            Error::unavailable(text).hint("see `stead job status`")
         })?;
         // The node may have collected the allocation.
         if let Ok((Some(wanted), id)) = source {

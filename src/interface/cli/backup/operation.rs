@@ -60,22 +60,19 @@ pub(crate) struct CheckArgs {
 }
 
 pub(super) async fn run(args: &RunArgs, client: &Client) -> Outcome {
-    let context = "Error starting the backup";
-    let started = client.call(v1::run_backup(), context).await?;
+    let started = client.call(v1::run_backup(), "Error starting the backup").await?;
     finish(client, started, args.detach, &args.format).await
 }
 
 pub(super) async fn check(args: &CheckArgs, client: &Client) -> Outcome {
     let body = json!(BackupCheckRequest { percent: args.percent });
-    let query = args.target.query(client).await?;
-    let call = v1::check_backups().query(&query).body(&body).json();
+    let call = v1::check_backups().query(&args.target.query(client).await?).body(&body).json();
     let started = client.call(call, "Error starting the check").await?;
     finish(client, decode(started)?, args.detach, &args.format).await
 }
 
 pub(super) async fn cancel(client: &Client) -> Outcome {
-    let context = "Error cancelling the operation";
-    let running = client.call(v1::cancel_backup(), context).await?;
+    let running = client.call(v1::cancel_backup(), "Error cancelling the operation").await?;
     let ended = wait(client, &running.id).await?;
     output::line(format!("{}: {}", name(&ended), ended.status));
     Ok(0)

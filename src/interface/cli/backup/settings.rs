@@ -160,8 +160,7 @@ pub(super) async fn init(args: InitArgs, connection: &Connection) -> Outcome {
         target::list(&client, "").await?;
     }
     let flag = TargetFlag { name: args.name };
-    let query = flag.query(&client).await?;
-    let call = v1::set_backup_config().query(&query).body(&request).json();
+    let call = v1::set_backup_config().query(&flag.query(&client).await?).body(&request).json();
     let response = client.call(call, "Error setting up backups").await?;
     let configured: BackupConfigured = decode(response.clone())?;
     let credentials = target.directory().is_none().then(|| args.access.arguments());
@@ -208,8 +207,7 @@ pub(super) async fn key(target: &TargetFlag, connection: &Connection) -> Outcome
     connection.warn_if_unencrypted("the recovery key");
     let context = "Error reading the recovery key";
     let client = connection.client();
-    let query = target.query(&client).await?;
-    let key = client.call(v1::backup_key().query(&query), context).await?;
+    let key = client.call(v1::backup_key().query(&target.query(&client).await?), context).await?;
     output::line(key.key);
     Ok(0)
 }

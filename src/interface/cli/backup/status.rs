@@ -32,8 +32,7 @@ pub(crate) struct Args {
 }
 
 pub(super) async fn run(args: &Args, client: &Client) -> Outcome {
-    let query = args.target.query(client).await?;
-    let call = v1::backup_status().query(&query).json();
+    let call = v1::backup_status().query(&args.target.query(client).await?).json();
     let response = client.call(call, "Error reading the backup status").await?;
     let (status, now): (BackupStatus, _) =
         (decode(response.clone())?, clock::unix_nanos() / NANOS_PER_SEC);

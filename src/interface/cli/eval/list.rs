@@ -1,6 +1,5 @@
 //! The `eval list` command.
 
-use serde_json::Value;
 use stead_api_client::v1;
 use stead_view::Evaluation;
 
@@ -9,7 +8,7 @@ use crate::exit::Outcome;
 use crate::format::{self, or_none};
 use crate::output::{self, row, table};
 use crate::output_format::OutputFormat;
-use crate::request::{decode, failed};
+use crate::request::decode;
 
 /// List evaluations, newest first
 #[derive(Debug, clap::Args)]
@@ -20,15 +19,8 @@ pub(crate) struct Args {
     /// Status to filter by: pending, blocked, complete, failed or canceled
     #[arg(long)]
     status: Option<String>,
-    /// Filter expression that results must match
-    #[arg(long)]
-    filter: Option<String>,
-    /// Maximum number of results per page [default: no limit]
-    #[arg(long)]
-    per_page: Option<String>,
-    /// Pagination token printed by the previous page
-    #[arg(long)]
-    page_token: Option<String>,
+    #[command(flatten)]
+    paging: crate::paging::Paging,
     #[command(flatten)]
     format: OutputFormat,
     /// Show full IDs
@@ -37,20 +29,10 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
-    let mut query = vec![("reverse", "true")];
-    for (key, value) in [
-        ("job", &args.job),
-        ("status", &args.status),
-        ("filter", &args.filter),
-        ("per_page", &args.per_page),
-        ("next_token", &args.page_token),
-    ] {
-        query.extend(value.iter().map(|value| (key, value.as_str())));
-    }
-    let context = "Error querying evaluations";
-    let response =
-        connection.client().respond(&v1::evals().query(&query)).await.map_err(failed(context))?;
-    let json: Value = response.json().map_err(failed(context))?;
+    let list = v1::evals().with("reverse", "true").with_some("job", args.job.as_deref());
+    let list = list.with_some("status", args.status.as_deref());
+    let (json, next_token) =
+        args.paging.read(&connection.client(), list, "Error querying evaluations").await?;
     if let Some(text) = args.format.render(&json)? {
         output::line(text);
         return Ok(0);
@@ -61,8 +43,8 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         return Ok(0);
     }
     output::line(eval_table(&evals, args.verbose));
-    if !response.next_token.is_empty() {
-        output::line(crate::paging::next_page(&response.next_token));
+    if !next_token.is_empty() {
+        output::line(crate::paging::next_page(&next_token));
     }
     Ok(0)
 }

@@ -107,8 +107,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
 
 /// Prints the root of the local CA.
 pub(super) async fn ca(connection: &Connection) -> Outcome {
-    let context = "Error reading the local CA";
-    let ca = connection.client().call(v1::ingress_ca(), context).await?;
+    let ca = connection.client().call(v1::ingress_ca(), "Error reading the local CA").await?;
     output::line(ca.certificate.trim_end());
     Ok(0)
 }

@@ -84,8 +84,7 @@ async fn stop(client: &Client, args: &Args, prefix: &str) -> Outcome {
     if !priority.is_empty() {
         query.push(("eval_priority", &priority));
     }
-    let context = "Error deregistering job";
-    let result = client.call(v1::stop_job(id).query(&query), context).await?;
+    let result = client.call(v1::stop_job(id).query(&query), "Error deregistering job").await?;
     if result.is_unchanged() {
         let (purge, start) = (command("stop -purge", &job), command("start", &job));
         output::note(format!("Job \"{id}\" is already stopped"));

@@ -60,8 +60,8 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let query =
         [("namespace", job.namespace.as_str()), ("rollback", rollback), ("no_trash", no_trash)];
     let body = json!({ "JobID": job.id });
-    let started = client.call(v1::apply_update().query(&query).body(&body).json(), CONTEXT).await?;
-    let mut run: UpdateRun = decode(started)?;
+    let mut run: UpdateRun =
+        client.call(v1::apply_update().query(&query).body(&body), CONTEXT).await?;
     let is_quiet = args.format.is_given();
     for change in run.changes.iter().filter(|_| !is_quiet && !args.rollback) {
         let (from, to) = (short_image(&change.from), short_image(&change.to));
@@ -98,8 +98,7 @@ async fn follow(client: &Client, mut run: UpdateRun, is_quiet: bool) -> Result<U
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         let query = [("namespace", run.namespace.as_str()), ("job", run.job_id.as_str())];
-        let context = "Error following the update";
-        match client.call(v1::updates().query(&query), context).await {
+        match client.call(v1::updates().query(&query), "Error following the update").await {
             Ok(updates) => {
                 let found = updates.history.into_iter().find(|known| known.id == run.id);
                 run = found.ok_or_else(|| Failure::new("The update is no longer recorded"))?;

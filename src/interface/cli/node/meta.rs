@@ -127,8 +127,7 @@ pub(crate) async fn config(args: ConfigArgs, connection: &Connection) -> Outcome
         output::line("Updated server list");
         return Ok(0);
     }
-    let context = "Error querying server list";
-    let servers = connection.client().call(v1::servers(), context).await?;
+    let servers = connection.client().call(v1::servers(), "Error querying server list").await?;
     for server in servers {
         output::line(server);
     }

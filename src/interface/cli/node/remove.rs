@@ -32,8 +32,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let client = connection.client();
     if args.undo {
-        let context = "Error undoing the removal";
-        let undone = client.call(v1::readmit_node(&args.node), context).await?;
+        let undone = client.call(v1::readmit_node(&args.node), "Error undoing the removal").await?;
         output::line(format!("Node {:?} may register again", undone.node_id));
         return Ok(0);
     }
@@ -46,8 +45,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     if !args.yes && !output::confirm(&prompt)? {
         return Err(Failure::new("The node was not removed"));
     }
-    let query = [args.volumes.param()];
-    let call = v1::remove_node(&node.id).query(&query).body(&json!({}));
+    let call = v1::remove_node(&node.id).query(&[args.volumes.param()]).body(&json!({}));
     let removed = client.call(call, "Error removing the node").await?;
     output::line(format!("Node {:?} removed", node.id));
     if !removed.certificate_revoked {

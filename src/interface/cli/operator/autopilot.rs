@@ -77,9 +77,8 @@ async fn set_config(client: &Client, mut config: Value, args: SetConfig) -> Outc
             config[name] = value;
         }
     }
-    let context = "Error setting Autopilot configuration";
     let call = v1::set_autopilot().with("cas", &index.to_string()).body(&config);
-    let is_updated = client.call(call, context).await?;
+    let is_updated = client.call(call, "Error setting Autopilot configuration").await?;
     if !is_updated {
         return Err(Failure::new(
             "Configuration could not be atomically updated, please try again",

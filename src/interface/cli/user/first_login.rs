@@ -99,8 +99,7 @@ async fn wait_for_route(client: &Client, host: &str) -> Result<IngressStatus, Fa
             && std::mem::take(&mut is_first)
             && has_failed_order(route)
         {
-            let query = [("name", host)];
-            let renewed = client.call(v1::renew_certificate().query(&query), "").await;
+            let renewed = client.call(v1::renew_certificate().with("name", host), "").await;
             earlier = renewed.ok().map(|_| route.certificates.clone());
         }
         let is_settled = route.is_some_and(|it| {

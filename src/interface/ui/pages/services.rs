@@ -210,8 +210,7 @@ async fn failed_checks(cx: &Context, instance: &ServiceInstance) -> Markup {
 
 /// Returns the addresses of an instance's port, with who can reach them.
 async fn ports(cx: &Context, instance: &ServiceInstance) -> Markup {
-    let call = v1::alloc(&instance.alloc_id);
-    let Ok(alloc) = cx.api.unwatched().call(call).await else {
+    let Ok(alloc) = cx.api.unwatched().call(v1::alloc(&instance.alloc_id)).await else {
         return Markup::default();
     };
     let mut found = Addresses::load(cx, &[&alloc]).await.of(&alloc);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde::Deserialize;
-use stead_feature::{Grant, IntoApi as _, Store, fail, now};
+use stead_feature::{Grant, Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::ids;
@@ -74,7 +74,7 @@ pub(crate) async fn invite(
     let (store, role) = (it.cx.store()?, request.role()?);
     if !store.0.has_acl() {
         let text = "users need ACLs, which are disabled";
-        return Err(Error::invalid(text).hint("set `acl { enabled = true }`").into_api());
+        return Err(Error::invalid(text).hint("set `acl { enabled = true }`").into());
     }
     let _writing = it.writing.lock().await;
     if request.first_admin {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use stead_feature::calls::within;
-use stead_feature::{IntoApi as _, Store, fail, now};
+use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::Timestamp;
 use stead_server::gate::Gate;
@@ -76,7 +76,7 @@ impl<'a> Change<'a> {
     pub(super) fn check_unused(&self, id: &str) -> NodeApiResult<()> {
         if let Some(other) = self.others.iter().find(|it| it.repository_id == id) {
             let text = format!("target {} has the same repository", other.name);
-            return Err(Error::conflict(text).hint("choose an empty target").into_api());
+            return Err(Error::conflict(text).hint("choose an empty target").into());
         }
         Ok(())
     }
@@ -170,7 +170,7 @@ pub(crate) async fn turn_off(cx: &Backups, store: &Store, name: &str) -> NodeApi
     if name == MAIN && all.len() > 1 {
         let text = "the first target cannot be removed alone";
         let hint = "replace it with `stead backup init`, or omit -target to turn backups off";
-        return Err(Error::invalid(text).hint(hint).into_api());
+        return Err(Error::invalid(text).hint(hint).into());
     }
     let removed = if name.is_empty() { all } else { Settings::select(store, name)? };
     for settings in removed.iter().rev() {
@@ -191,7 +191,7 @@ fn schedules(config: &BackupConfig) -> [&str; 4] {
 async fn wait_until_idle(cx: &Backups) -> NodeApiResult<MutexGuard<'_, ()>> {
     tokio::time::timeout(IDLE_TIMEOUT, cx.operating.lock()).await.map_err(|_| {
         let text = "an operation is using the repository";
-        Error::conflict(text).hint("wait for it, or run `stead backup cancel`").into_api()
+        Error::conflict(text).hint("wait for it, or run `stead backup cancel`").into()
     })
 }
 
@@ -232,7 +232,7 @@ async fn open(
         }
         let text = "the target already holds a repository with another key";
         let hint = "pass its recovery key with -key-file, or choose an empty target";
-        Error::conflict(text).hint(hint).into_api()
+        Error::conflict(text).hint(hint)
     })?;
     let Repository { target, key, .. } = repository;
     (response.created, response.key) = (session.created(), key.expose().to_owned());

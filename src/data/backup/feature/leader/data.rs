@@ -11,7 +11,7 @@ use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde::de::DeserializeOwned;
 use stead_feature::calls::read_json;
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse, Resource};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::acl::rules::HostVolumeCapability::{MountReadonly, MountReadwrite};
@@ -72,7 +72,7 @@ fn check_reader(request: &FeatureRequest<'_>, item: &Item) -> NodeApiResult<()> 
     }
     let hint = "reading a volume needs read-fs, submit-job and the right to mount it, and a host \
                 path needs a management token";
-    Err(Error::new(ErrorKind::Denied, "Permission denied").hint(hint).into_api())
+    Err(Error::new(ErrorKind::Denied, "Permission denied").hint(hint).into())
 }
 
 fn is_data(item: &Item) -> bool {

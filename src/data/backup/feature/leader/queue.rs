@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
-use stead_feature::{IntoApi as _, Store, fail, now};
+use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::tasks::CancellationToken;
@@ -130,7 +130,7 @@ impl Queue {
         if entries.len() >= MAX_QUEUED {
             let text = format!("{MAX_QUEUED} operations are queued");
             let hint = "see `stead backup status`";
-            return Err(Error::new(ErrorKind::Busy, text).hint(hint).into_api());
+            return Err(Error::new(ErrorKind::Busy, text).hint(hint).into());
         }
         let view = BackupOperation {
             id: stead_sys::ids::uuid().chars().take(ID_LENGTH).collect(),

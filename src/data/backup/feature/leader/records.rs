@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use stead_feature::{IntoApi as _, Store};
+use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::Error;
 use stead_sys::text::excerpt;
@@ -52,7 +52,7 @@ impl Settings {
     pub(crate) fn require(store: &Store) -> NodeApiResult<Self> {
         store.get(SETTINGS)?.ok_or_else(|| {
             let text = "backups are not set up";
-            Error::not_found(text).hint("run `stead backup init <target>`").into_api()
+            Error::not_found(text).hint("run `stead backup init <target>`").into()
         })
     }
 
@@ -75,7 +75,7 @@ impl Settings {
         Self::require(store)?;
         let names = others.into_iter().map(|it| it.name).collect::<Vec<_>>().join(", ");
         let text = format!("target `{}` not found", excerpt(name));
-        Err(Error::not_found(text).hint(format!("use one of {names}")).into_api())
+        Err(Error::not_found(text).hint(format!("use one of {names}")).into())
     }
 
     /// Returns the target with this name, or the first if `name` is empty.

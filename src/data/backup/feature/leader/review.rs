@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::Job;
 use stead_operation::Lease;
@@ -252,11 +252,11 @@ fn find(newest: &[Document], name: &str, request: &AcceptRequest) -> NodeApiResu
         (Some(only), None) => Ok(only),
         (Some(_), Some(_)) => {
             let text = format!("several items are named `{name}`");
-            Err(Error::invalid(text).hint("select one with -node or -namespace").into_api())
+            Err(Error::invalid(text).hint("select one with -node or -namespace").into())
         }
         (None, _) => {
             let text = format!("the newest backup does not report `{name}` as missing or smaller");
-            Err(Error::not_found(text).hint("`stead backup status` lists the items").into_api())
+            Err(Error::not_found(text).hint("`stead backup status` lists the items").into())
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use stead_feature::calls::within;
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::acl::Secret;
 use stead_sys::error::{Error, ErrorKind};
@@ -102,7 +102,7 @@ pub(crate) async fn save(
     let BackupSetupRequest { target, mut settings } = request;
     let untested = |subject: &str| {
         let text = format!("the {subject} is not confirmed");
-        Error::invalid(text).hint("test the target first").into_api()
+        Error::invalid(text).hint("test the target first").into()
     };
     if settings.key.is_none() && !store.contains(SETTINGS) {
         return Err(untested("recovery key"));

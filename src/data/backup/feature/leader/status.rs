@@ -1,6 +1,6 @@
 //! The responses of the routes that only read.
 
-use stead_feature::{IntoApi as _, Store};
+use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::Error;
 use stead_sys::text::excerpt;
@@ -73,7 +73,7 @@ pub(crate) fn operation(cx: &Backups, store: &Store, id: &str) -> NodeApiResult<
     let found = stored.cloned().or_else(|| cx.queue.last().filter(|last| last.id == id));
     found.ok_or_else(|| {
         let hint = "a change of the leader drops operations that have not started";
-        Error::not_found(format!("operation `{}` not found", excerpt(id))).hint(hint).into_api()
+        Error::not_found(format!("operation `{}` not found", excerpt(id))).hint(hint).into()
     })
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde::Serialize;
 use stead_alert::{Alert, Event};
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, Node, NodeId, NodeStatus};
 use stead_state::State;
@@ -96,7 +96,7 @@ pub(crate) async fn find(
     let node = store.0.state().nodes().find(has_all).cloned();
     let text = "the entries are on several nodes";
     let hint = "put them back one by one";
-    Ok((node.ok_or_else(|| Error::invalid(text).hint(hint).into_api())?, entries))
+    Ok((node.ok_or_else(|| Error::invalid(text).hint(hint))?, entries))
 }
 
 /// Refuses to create a deleted volume from its standby copy while the trash has the original. The
@@ -118,7 +118,7 @@ fn check_not_outdated(state: &State, entry: &TrashEntry, all: &[TrashEntry]) -> 
         "run `stead trash restore {}`; after that, the copy is restored as a volume of its own",
         original.id
     );
-    Err(Error::conflict(text).hint(hint).into_api())
+    Err(Error::conflict(text).hint(hint).into())
 }
 
 /// Returns whether the jobs that mount the host volume or path of an entry are all on other nodes.

@@ -1,7 +1,7 @@
 //! Checks and prunes repositories, and starts repairs.
 
 use futures::FutureExt as _;
-use stead_feature::{IntoApi as _, Store, fail, now};
+use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::{Error, ErrorKind};
 use stead_view::BackupPrune;
@@ -130,7 +130,7 @@ async fn check(
     }
     let Some(backup) = catalog.backups.iter().find(|it| it.find(Kind::State).is_some()) else {
         let text = "the repository has no backup";
-        return Err(Error::not_found(text).hint("run `stead backup run`").into_api());
+        return Err(Error::not_found(text).hint("run `stead backup run`").into());
     };
 
     let restored = restore_state(cx, store, settings, session, backup, operation).await?;

@@ -4,7 +4,6 @@
 use std::path::{Path, PathBuf};
 
 use stead_client::volume::local_data::{LocalData, Part, TRANSIENT_DIRS};
-use stead_feature::IntoApi as _;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::Error;
 use stead_sys::tasks::cpu_bound;
@@ -76,7 +75,7 @@ pub(super) fn vacate(local: &Local<'_>, slot: &Path) -> NodeApiResult<()> {
     };
     if local.client.running_tasks().iter().any(|task| task.alloc.id == data.alloc.id) {
         let text = format!("job {:?} uses the data", data.alloc.job_id);
-        return Err(Error::conflict(text).hint("stop the job").into_api());
+        return Err(Error::conflict(text).hint("stop the job").into());
     }
     cpu_bound(|| data.vacate()).map_err(failed(format!("move {}", data.path.display())))
 }

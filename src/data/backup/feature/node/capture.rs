@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use stead_client::ClientEndpoint;
-use stead_feature::{IntoApi as _, fail};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::clock;
 use stead_sys::error::{Error, ErrorKind};
@@ -225,7 +225,7 @@ async fn freeze_for<T>(
         // A stop that began just before the pause has not waited for its end.
         if held.iter().any(|it| !it.task.handle.is_paused()) {
             let text = "a paused container continued while its data was copied";
-            return Err(Error::conflict(text).hint("try again").into_api());
+            return Err(Error::conflict(text).hint("try again").into());
         }
         result
     };
@@ -237,7 +237,7 @@ async fn freeze_for<T>(
     let results = results.ok_or_else(|| {
         let (seconds, hint) = (limit.time.as_secs(), limit.hint);
         let text = format!("the changes could not be copied within a pause of {seconds} s");
-        Error::internal(text).hint(hint).into_api()
+        Error::internal(text).hint(hint)
     })?;
     Ok((results?, Some(since.elapsed())))
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use stead_feature::{IntoApi as _, fail};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_image::{Digest, Image, Reference, Store};
 use stead_sys::error::{Error, ErrorKind};
@@ -41,7 +41,7 @@ pub(super) async fn serve(local: &Local<'_>, request: ImageRequest) -> NodeApiRe
     let get = |id: Digest| {
         let text = format!("the image {id} was removed");
         let hint = "repeat the command";
-        store()?.get(&Reference::Id(id)).ok_or_else(|| Error::not_found(text).hint(hint).into_api())
+        store()?.get(&Reference::Id(id)).ok_or_else(|| Error::not_found(text).hint(hint).into())
     };
     Ok(match request {
         ImageRequest::Select(all) => {

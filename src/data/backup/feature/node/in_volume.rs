@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use stead_feature::{IntoApi as _, fail};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::mount_table;
@@ -51,7 +51,7 @@ pub(super) async fn prepare(
     held.map_err(|reason| fail(ErrorKind::Internal, reason))?;
     if !is_exclusive(local, &path, &aliases).await? {
         let text = format!("a job has started on {}", path.display());
-        return Err(Error::conflict(text).hint("stop it").into_api());
+        return Err(Error::conflict(text).hint("stop it").into());
     }
     paths::create_private(&dir).map_err(failed(format!("create {}", dir.display())))
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use stead_client::volume::local_data::is_slot;
-use stead_feature::{IntoApi as _, fail};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::mount_table;
@@ -173,7 +173,7 @@ pub(super) async fn complete(local: &Local<'_>, entry: &Entry, tree: &Path) -> N
     if salvaged.damaged_count > 0 {
         let names = name_files(&salvaged.damaged, salvaged.damaged_count);
         let text = format!("the backup of {path} has damage in {names}");
-        return Err(Error::conflict(text).hint("stop its jobs before the restore").into_api());
+        return Err(Error::conflict(text).hint("stop its jobs before the restore").into());
     }
     draft.commit(entry)
 }

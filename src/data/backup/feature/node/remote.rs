@@ -15,7 +15,7 @@ use futures::TryStreamExt as _;
 use http::Method;
 use serde::de::DeserializeOwned;
 use stead_feature::calls::json_body;
-use stead_feature::{IntoApi as _, fail};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{JobKey, Node};
 use stead_sys::error::{Error, ErrorKind};
@@ -85,7 +85,7 @@ pub(crate) async fn images<T: DeserializeOwned>(
             return error;
         }
         let text = format!("node {} cannot copy images", node.name);
-        Error::conflict(text).hint("upgrade its agent").into_api()
+        Error::conflict(text).hint("upgrade its agent").into()
     })
 }
 
@@ -228,7 +228,7 @@ pub async fn trash(cx: &Backups, node: &Arc<Node>) -> NodeApiResult<Vec<TrashEnt
     call(cx, node, Request::Trash, drop).await.map_err(|error| match error.kind {
         ErrorKind::Invalid | ErrorKind::NotFound => {
             let text = format!("node {} has no trash", node.name);
-            Error::conflict(text).hint("upgrade its agent").into_api()
+            Error::conflict(text).hint("upgrade its agent").into()
         }
         _ => error,
     })

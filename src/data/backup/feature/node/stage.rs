@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use stead_feature::{IntoApi as _, fail};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::{
     Capability, HostVolume, MKDIR_PLUGIN, NAMED_PLUGIN, READER_ONLY, WRITER, named_key,
@@ -147,7 +147,7 @@ pub(super) fn in_place(survey: &Survey, item: &Item) -> NodeApiResult<(String, E
                     item.name
                 );
                 let hint = "run `stead volume create` first, or use -beside";
-                return Err(Error::conflict(text).hint(hint).into_api());
+                return Err(Error::conflict(text).hint(hint).into());
             }
         });
     }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use stead_client::volume::local_data::is_slot;
-use stead_feature::{IntoApi as _, fail};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::clock;
 use stead_sys::error::{Error, ErrorKind};
@@ -250,7 +250,7 @@ async fn wait_until_unused(local: &Local<'_>, paths: &[PathBuf]) -> NodeApiResul
             let job =
                 user.map_or_else(|| "a job".to_owned(), |it| format!("job {:?}", it.alloc.job_id));
             let text = format!("failed to replace the data: {job} uses it");
-            return Err(Error::conflict(text).hint("stop the job").into_api());
+            return Err(Error::conflict(text).hint("stop the job").into());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use stead_feature::{IntoApi as _, fail, now};
+use stead_feature::{fail, now};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::Node;
 use stead_sys::error::{Error, ErrorKind};
@@ -147,7 +147,7 @@ pub(super) async fn stage(
         checked.map_err(|cause| fail(ErrorKind::Conflict, cause))?;
         if operation.entries.iter().any(|it| covers(it, &entry) || covers(&entry, it)) {
             let text = format!("failed to {action}: another entry has the same data");
-            return Err(Error::invalid(text).hint("select one").into_api());
+            return Err(Error::invalid(text).hint("select one").into());
         }
         let attachment = Record::attachment(record.data());
         let patch =
@@ -216,7 +216,7 @@ fn destination(
             let text =
                 format!("failed to put back {}: the node no longer has its volume", item.name);
             let hint = format!("copy the file {}", record.entry.location);
-            Err(Error::conflict(text).hint(hint).into_api())
+            Err(Error::conflict(text).hint(hint).into())
         }
     }
 }

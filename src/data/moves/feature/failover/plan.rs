@@ -1,7 +1,7 @@
 //! Turns a request into the journal of a failover, without changing anything.
 
 use stead_feature::calls::within;
-use stead_feature::{IntoApi as _, Store, fail, now};
+use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{DeploymentStatus, project};
 use stead_operation::phases::FailoverPhase;
@@ -116,7 +116,7 @@ pub(super) fn check_source(store: &Store, plan: &Journal) -> NodeApiResult<()> {
         || allocs::claimed_nodes(store, plan).iter().any(|node| *node != plan.source);
     if has_left {
         let text = format!("the data is no longer on {from}");
-        return Err(Error::conflict(text).hint("see `stead job standby`").into_api());
+        return Err(Error::conflict(text).hint("see `stead job standby`").into());
     }
     // The records of a removed node may have been collected with it.
     let mut volumes = plan.items.iter().filter_map(Item::volume);

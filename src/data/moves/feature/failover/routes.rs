@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, JobKey, NodeId};
 use stead_operation::Lease;
@@ -88,7 +88,7 @@ pub(crate) async fn start(
     } else {
         let text = format!("node {from} does not respond, but is not marked down yet");
         let hint = "retry, or pass -from-copy if it is lost";
-        return Err(Error::unavailable(text).hint(hint).into_api());
+        return Err(Error::unavailable(text).hint(hint).into());
     };
     let entry = match set.filter(|set| set.standby().is_some_and(|node| is_up(&state, node))) {
         Some(set) => Box::pin(plan::prepare(cx, store, &set, occasion)).await?,
@@ -107,7 +107,7 @@ pub(crate) async fn start(
             entry.view.lost_millis.div_ceil(1000)
         );
         let hint = "run the command again, or set `AcceptLoss`";
-        return Err(Error::conflict(text).hint(hint).into_api());
+        return Err(Error::conflict(text).hint(hint).into());
     }
     submit(cx, store, entry).await
 }
@@ -139,7 +139,7 @@ fn select_source(
         (Some((_, one)), Some((_, other))) => {
             let text =
                 format!("job {} has data on several nodes, such as {one} and {other}", job.id);
-            Err(Error::conflict(text).hint("select one with -from").into_api())
+            Err(Error::conflict(text).hint("select one with -from").into())
         }
         (None, _) if from.is_empty() => Err(conflict(format!("job {} is on no node", job.id))),
         (None, _) => Err(conflict(format!("job {} has no data on `{}`", job.id, excerpt(from)))),
@@ -159,7 +159,7 @@ fn without_copy(
     let running = latest.filter(|it| it.step.is_active() && it.plan.target == *source);
     if let Some(Entry { view, .. }) = running.filter(|_| is_up(state, source)) {
         let text = format!("failover {} to {from} is in progress", view.id);
-        return Err(Error::conflict(text).hint("see `stead operation list`").into_api());
+        return Err(Error::conflict(text).hint("see `stead operation list`").into());
     }
     let copy = set.and_then(|set| set.copy).filter(|it| !is_up(state, &it.plan.target));
     let error = copy.map_or_else(
@@ -190,7 +190,7 @@ fn without_copy(
 fn check_idle(state: &State, set: &str) -> NodeApiResult<()> {
     let Some(other) = Entry::pending(state, set) else { return Ok(()) };
     let text = format!("failover {} is in progress", other.view.id);
-    Err(Error::conflict(text).hint("see `stead operation list`").into_api())
+    Err(Error::conflict(text).hint("see `stead operation list`").into())
 }
 
 /// Stores a new journal for the leader's loop.

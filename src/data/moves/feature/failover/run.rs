@@ -3,7 +3,7 @@
 use futures::FutureExt as _;
 use serde_json::json;
 use stead_alert::{Alert, Event};
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_operation::feature::jobs::stop_allocs;
@@ -137,7 +137,7 @@ impl Run<'_> {
     async fn take_set(&self) -> NodeApiResult<Set> {
         let entry = &self.entry;
         let text = "the standby copy has changed";
-        let changed = || Error::conflict(text).hint("run the command again").into_api();
+        let changed = || Error::conflict(text).hint("run the command again").into();
         let take = |set: &mut Set| {
             let is_free = set.failover.as_ref().is_none_or(|id| *id == entry.view.id);
             set.failover = Some(entry.view.id.clone());

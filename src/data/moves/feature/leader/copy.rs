@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use stead_feature::IntoApi as _;
 use stead_http::node_api::NodeApiResult;
 use stead_operation::feature::Operation as _;
 use stead_operation::feature::jobs::stop_allocs;
@@ -117,7 +116,7 @@ async fn finish(run: &mut Run<'_>, total_bytes: u64) -> NodeApiResult<()> {
     if here != there {
         let hint = "check that no other process writes either, and that the destination's file \
                     system stores owners and modes";
-        return Err(Error::internal("the copy differs from the source").hint(hint).into_api());
+        return Err(Error::internal("the copy differs from the source").hint(hint).into());
     }
     run.report("handing the volumes over", 0);
     tokio::try_join!(source.call::<()>(Action::Park(items)), target.call::<()>(Action::Activate))?;

@@ -8,7 +8,7 @@ use serde_json::Value;
 use stead_backup::details::TaskImage;
 use stead_backup::images::Tag;
 use stead_backup::local::uses::owner;
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_image::{Digest, Reference};
 use stead_model::{AllocId, Allocation, Job, NodeId, Task, TaskGroup, project, update_policy};
@@ -196,7 +196,7 @@ impl Moved<'_> {
                 let text = format!("another task needs a different image named {name} on {to}");
                 let hint = "give each image its own tag, or run all these tasks with the same \
                             image";
-                return Err(Error::conflict(text).hint(hint).into_api());
+                return Err(Error::conflict(text).hint(hint).into());
             }
         }
         Ok(())
@@ -252,7 +252,7 @@ impl Moved<'_> {
             "run `stead compose build -no-cache -node {to}` in the project's directory, or `stead \
              git deploy -build-on {to}` for a project from git"
         );
-        Err(Error::conflict(text).hint(hint).into_api())
+        Err(Error::conflict(text).hint(hint).into())
     }
 
     /// Pulls `writer` on the destination. Returns a pin unless the tag selects it there.
@@ -324,7 +324,7 @@ impl Moved<'_> {
              there with `stead image load`",
             self.image
         );
-        Error::conflict(cause).context(text).hint(hint).into_api()
+        Error::conflict(cause).context(text).hint(hint).into()
     }
 
     fn option(&self, key: &str) -> Option<&Value> {

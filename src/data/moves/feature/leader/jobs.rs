@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_backup::pins;
-use stead_feature::{Context, IntoApi as _, Store, fail};
+use stead_feature::{Context, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::volume_use::VolumeUse;
 use stead_model::{Allocation, ClientStatus, Index, Job, JobKey, JobStatus, JobType, project};
@@ -113,7 +113,7 @@ pub(super) fn has_batch_runs(state: &State, journal: &Journal) -> bool {
 pub(crate) async fn await_batch_runs(store: &Store, journal: &Journal) -> NodeApiResult<()> {
     let ended = wait(store, BATCH_TIMEOUT, |state| (!has_batch_runs(state, journal)).then_some(()));
     let text = "a batch job that uses the data did not complete within an hour";
-    ended.await.ok_or_else(|| Error::conflict(text).hint("stop it").into_api())
+    ended.await.ok_or_else(|| Error::conflict(text).hint("stop it").into())
 }
 
 /// Registers the jobs again that need a pin, or whose constraints name the source. An undo passes
@@ -162,7 +162,7 @@ pub(crate) async fn await_started(store: &Store, journal: &Journal) -> NodeApiRe
         wanted.all(|instance| allocs(state, instance).iter().any(is_started)).then_some(())
     });
     let text = format!("the jobs did not start on {} within 15 minutes", journal.view.to);
-    started.await.ok_or_else(|| Error::internal(text).hint("see `stead job status`").into_api())
+    started.await.ok_or_else(|| Error::internal(text).hint("see `stead job status`").into())
 }
 
 /// Waits until the groups of the running instances are healthy.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::Method;
 use serde::de::DeserializeOwned;
 use stead_feature::calls::{json_body, read_json};
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Node, NodeId, NodeStatus};
@@ -76,7 +76,7 @@ impl Remote<'_> {
         result.map_err(|error| match error.kind {
             ErrorKind::NotFound => {
                 let text = format!("node {name} does not support moves");
-                Error::conflict(text).hint("upgrade its agent").into_api()
+                Error::conflict(text).hint("upgrade its agent").into()
             }
             kind => fail(kind, format!("node {name}: {}", error.text)),
         })

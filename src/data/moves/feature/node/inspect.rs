@@ -12,7 +12,7 @@ use stead_backup::feature::node::{active_users, escaped_dirs, users};
 use stead_backup::local::{inventory, paths};
 use stead_client::ClientEndpoint;
 use stead_client::volume::access::{DynamicVolume, is_on_network_share};
-use stead_feature::{IntoApi as _, fail};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::tasks::blocking;
@@ -203,7 +203,7 @@ pub(crate) async fn check_unused(client: &ClientEndpoint, held: &[PathBuf]) -> N
         if started.elapsed() > IDLE_TIMEOUT {
             let job =
                 user.map_or_else(|| "a job".to_owned(), |it| format!("job {:?}", it.alloc.job_id));
-            return Err(Error::conflict(format!("{job} uses the data")).hint("stop it").into_api());
+            return Err(Error::conflict(format!("{job} uses the data")).hint("stop it").into());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

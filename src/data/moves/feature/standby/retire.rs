@@ -1,6 +1,6 @@
 //! Moves copies that are no longer needed to the trash.
 
-use stead_feature::{IntoApi as _, Store};
+use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_state::State;
@@ -74,7 +74,7 @@ pub(super) async fn check_redundant(cx: &Moves, store: &Store, set: &Set) -> Nod
 pub(crate) async fn discard(cx: &Moves, store: &Store, id: &str) -> NodeApiResult<Standby> {
     let set = Set::find(&store.0.state(), id).filter(|set| !set.is_retired).ok_or_else(|| {
         let text = format!("no standby copy has the ID `{}`", excerpt(id));
-        Error::not_found(text).hint("`stead job standby` lists the copies").into_api()
+        Error::not_found(text).hint("`stead job standby` lists the copies")
     })?;
     if let Some(failover) = &set.failover {
         return Err(conflict(format!("failover {failover} is using the copy")));

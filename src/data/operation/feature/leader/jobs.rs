@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use stead_feature::{Context, IntoApi as _, Store, api_error, fail};
+use stead_feature::{Context, Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobSubmission;
 use stead_model::{
@@ -54,7 +54,7 @@ impl Groups {
             "stopping job {:?} would discard the ephemeral disk of group {:?}",
             self.job.id, group.name
         );
-        Err(Error::conflict(text).hint(format!("move its data to a volume, or {hint}")).into_api())
+        Err(Error::conflict(text).hint(format!("move its data to a volume, or {hint}")).into())
     }
 
     /// Waits until the tasks have exited, after the job was stopped or the groups were scaled to 0.

@@ -7,7 +7,7 @@ use http::Method;
 use stead_compose::record::{Edit, Source, View};
 use stead_compose::stored::retag::{images, retag};
 use stead_feature::calls::{json_body, read_json};
-use stead_feature::{Caller, IntoApi as _, Store, fail};
+use stead_feature::{Caller, Store, fail};
 use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Items, Job, project};
@@ -144,11 +144,11 @@ fn edit(view: &View, tags: &BTreeMap<String, String>) -> NodeApiResult<Edit> {
     let old = &view.definition;
     if let Some(place) = elsewhere(&old.source) {
         let text = format!("the project's Compose file is in {place}");
-        return Err(Error::conflict(text).hint("change the tag there").into_api());
+        return Err(Error::conflict(text).hint("change the tag there").into());
     }
     let new = retag(&view.summary.name, old, tags).ok_or_else(|| {
         let text = "the tag cannot be changed in the Compose file without affecting another image";
-        Error::conflict(text).hint("write it out in the service's `image`").into_api()
+        Error::conflict(text).hint("write it out in the service's `image`")
     })?;
     let changed = |mut new: Items, old: &Items| {
         new.0.retain(|key, text| old.0.get(key) != Some(&*text));

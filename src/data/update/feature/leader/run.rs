@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use stead_alert::Event;
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, Nanos, project, sleep};
 use stead_operation::feature::jobs::{self, Groups};
@@ -105,7 +105,7 @@ pub(crate) fn journal(job: &Job, statuses: &[ImageStatus]) -> Update {
 pub(crate) fn check_idle(store: &Store) -> NodeApiResult<()> {
     if let Some(Journal { run, .. }) = store.get(JOURNAL)? {
         let text = format!("image update {:.8} is in progress", run.id);
-        return Err(Error::conflict(text).hint("see `stead operation list`").into_api());
+        return Err(Error::conflict(text).hint("see `stead operation list`").into());
     }
     Ok(())
 }
@@ -135,7 +135,7 @@ pub(crate) fn check_verifiable(store: &Store, journal: &Journal) -> NodeApiResul
     };
     let text = format!("service {task:?} is stopped or paused, so its update cannot be verified");
     let hint = "run `stead compose up` or `stead compose unpause` first";
-    Err(Error::conflict(text).hint(hint).into_api())
+    Err(Error::conflict(text).hint(hint).into())
 }
 
 /// Stores a new journal for the leader's loop.

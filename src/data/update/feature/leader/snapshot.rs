@@ -7,7 +7,7 @@ use std::sync::Arc;
 use stead_backup::feature::node as volumes;
 use stead_backup::local::uses;
 use stead_backup::manifest::{Item, JobRef};
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::{JobKey, Node, NodeId, NodeStatus, project};
 use stead_sys::error::{Error, ErrorKind};
@@ -116,7 +116,7 @@ fn used_by_one_off(volume: &str, job: &JobRef) -> NodeApiError {
     let text =
         format!("a container of `compose run` uses {volume}, so a rollback could not restore it");
     let hint = format!("wait until it exits, or run `stead job stop {}`", ShellWord(&job.id));
-    Error::conflict(text).hint(hint).into_api()
+    Error::conflict(text).hint(hint).into()
 }
 
 /// Applies [`retire_leftovers`] to all nodes, if one may have any. Returns whether that is done.
@@ -159,7 +159,7 @@ fn unavailable(name: &str) -> NodeApiError {
         "the snapshot of {name} is no longer on the volume's node, or the job is not the volume's \
          only user"
     );
-    Error::conflict(text).hint("see `stead trash list`, or use `stead backup restore`").into_api()
+    Error::conflict(text).hint("see `stead trash list`, or use `stead backup restore`").into()
 }
 
 /// Stages the snapshot of the `earlier` update for the rollback of `journal`, and reduces `selected`

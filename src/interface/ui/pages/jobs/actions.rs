@@ -66,8 +66,9 @@ pub(super) async fn start(cx: &Context) -> Result<Outcome> {
     } else {
         let call = cx.at(v1::job_submission).with("version", &current.version.to_string());
         let submission = cx.api.optional(call.json()).await?;
-        let call = cx.at(v1::update_job).body(&history.start_request(submission.as_ref()));
-        cx.api.call(call).await?;
+        cx.api
+            .call(cx.at(v1::update_job).body(&history.start_request(submission.as_ref())))
+            .await?;
     }
     Ok(Outcome::done(format!("Starting {}.", quoted(cx))))
 }

@@ -146,8 +146,7 @@ pub(super) async fn scale(cx: &Context) -> Result<Outcome> {
         "Message": "Scaled in the web UI",
         "JobModifyIndex": cx.form.number::<u64>("index")?,
     });
-    let call = cx.at(v1::scale_job).body(&body);
-    cx.api.call(call).await.map_err(|error| {
+    cx.api.call(cx.at(v1::scale_job).body(&body)).await.map_err(|error| {
         if error.refusal() == Some(Refusal::ActiveDeployment) {
             return UiError::invalid("A job cannot be scaled during a deployment.")
                 .hint("Wait for the deployment to end, or edit the count in the job.");

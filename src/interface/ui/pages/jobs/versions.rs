@@ -129,8 +129,7 @@ fn tag_control(cx: &Context, version: &Job, is_allowed: bool) -> Markup {
 pub(super) async fn revert(cx: &Context) -> Result<Outcome> {
     let (version, current) = (cx.form.number::<u64>("version")?, cx.form.number::<u64>("current")?);
     let body = json!({ "JobVersion": version, "EnforcePriorVersion": current });
-    let call = cx.at(v1::revert_job).body(&body);
-    let result = cx.api.call(call).await.map_err(|error| {
+    let result = cx.api.call(cx.at(v1::revert_job).body(&body)).await.map_err(|error| {
         if error.refusal() != Some(Refusal::VersionConflict) {
             return error;
         }

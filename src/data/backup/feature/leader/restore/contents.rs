@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use stead_feature::{IntoApi as _, fail};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, Node, project};
 use stead_state::State;
@@ -101,7 +101,7 @@ pub(super) fn locate(
                 let text = format!("{} was not in use at the time of the backup", item.label());
                 let hint = "select the node that ran the job with -node, or confirm this one with \
                             -to";
-                return Err(Error::conflict(text).hint(hint).into_api());
+                return Err(Error::conflict(text).hint(hint).into());
             }
         }
         let node = match found.iter().find(|outer| item.offset_in(&outer.wanted.item).is_some()) {
@@ -132,7 +132,7 @@ fn resolve_collisions(mut all: Vec<Located>, request: &Request) -> NodeApiResult
                 "the backup has {} from several nodes, whose jobs are now on {}",
                 item.name, next.node.name
             );
-            return Err(Error::conflict(text).hint("select one with -node").into_api());
+            return Err(Error::conflict(text).hint("select one with -node").into());
         }
     }
     Ok(kept)
@@ -154,13 +154,13 @@ fn node_for(
         };
         let text = format!("{} is on node {}", item.name, other.name);
         let hint = "omit -to, use -beside, or purge that node if it is lost";
-        return Err(Error::conflict(text).hint(hint).into_api());
+        return Err(Error::conflict(text).hint(hint).into());
     }
     let alive: Vec<_> = state.nodes().filter(|node| placement::is_alive(node)).collect();
     let any = alive.first().filter(|_| is_copy || alive.len() == 1).map(|node| Arc::clone(node));
     known.filter(|node| !is_copy || placement::is_alive(node)).or(any).ok_or_else(|| {
         let text = format!("failed to find the node for {}", item.label());
-        Error::not_found(text).hint("name it with -to").into_api()
+        Error::not_found(text).hint("name it with -to").into()
     })
 }
 

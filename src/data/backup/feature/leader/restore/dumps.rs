@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, JobKey, Node, Task, TaskGroup};
 use stead_operation::feature::jobs::{Groups, edit};
@@ -134,12 +134,12 @@ async fn emptied(
     let [item] = items.as_slice() else {
         let text = format!("failed to find the one volume with the database of task {}", task.name);
         let hint = "start the job once, or name the volume in `stead_backup_dump_covers`";
-        return Err(Error::conflict(text).hint(hint).into_api());
+        return Err(Error::conflict(text).hint(hint).into());
     };
     if let Some(path) = item.excluded.first() {
         let text =
             format!("{} cannot be emptied, because {path} in it is excluded or mounted", item.name);
-        return Err(Error::conflict(text).hint("remove that exclusion or mount").into_api());
+        return Err(Error::conflict(text).hint("remove that exclusion or mount").into());
     }
     // A node of version 0.3.0 fails this request, and cannot load a dump.
     on_node(store, node, node::copies(cx, node))

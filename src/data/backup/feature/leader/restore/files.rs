@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
@@ -102,7 +102,7 @@ fn not_found<T>(item: &Item, offset: &Path) -> NodeApiResult<T> {
     let text =
         format!("the backup of {} has no `{}`", item.name, excerpt(&offset.to_string_lossy()));
     let hint = "`stead backup ls` lists its files, and -time selects an earlier backup";
-    Err(Error::not_found(text).hint(hint).into_api())
+    Err(Error::not_found(text).hint(hint).into())
 }
 
 /// Reduces a volume and its mounts to `path`, which starts with the volume's name.
@@ -125,7 +125,7 @@ pub(super) async fn narrow(
                 "invalid path `{}`: expected a regular file or a directory",
                 piece.path.display()
             );
-            return Err(Error::invalid(text).hint("restore its parent").into_api());
+            return Err(Error::invalid(text).hint("restore its parent").into());
         }
         (piece.is_file, size) = (entry.kind != "dir", entry.size);
         let FileEntry { uid, gid, mode, .. } = entry;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobType;
 use stead_model::{Items, Job, Node, VariableKey};
@@ -166,7 +166,7 @@ impl Plan {
                         "{} has moved to node {} while the restore waited",
                         wanted.item.name, now.name
                     );
-                    return Err(Error::conflict(text).hint("repeat the command").into_api());
+                    return Err(Error::conflict(text).hint("repeat the command").into());
                 }
             }
         }

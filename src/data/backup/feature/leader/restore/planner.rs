@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stead_client::volume::local_data::is_slot;
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::project::GIT_FILES_SUFFIX;
 use stead_model::{Job, JobKey, Node};
@@ -135,7 +135,7 @@ fn refuse_commit_files(selected: &Selection<'_>) -> NodeApiResult<()> {
                 item.name
             );
             let hint = format!("restore the job {id}, or deploy an earlier commit");
-            return Err(Error::conflict(text).hint(hint).into_api());
+            return Err(Error::conflict(text).hint(hint).into());
         }
     }
     Ok(())
@@ -254,7 +254,7 @@ async fn check_part(
     if let Some(link) = part.links.first().filter(|_| locations.iter().all(String::is_empty)) {
         let (path, target, node) = (link.path.display(), link.target.display(), &node.name);
         let text = format!("{path} on {node} was a symlink to {target}");
-        return Err(Error::conflict(text).hint("create it again").into_api());
+        return Err(Error::conflict(text).hint("create it again").into());
     }
     for ((wanted, users), path) in std::mem::take(&mut part.sources).into_iter().zip(locations) {
         if path.is_empty() {
@@ -267,7 +267,7 @@ async fn check_part(
             if is_static && has_moved && !node.host_volumes.contains_key(&item.volume_key) {
                 let text = format!("node {} has no host volume {}", node.name, item.name);
                 let hint = "declare it there, or use -beside";
-                return Err(Error::conflict(text).hint(hint).into_api());
+                return Err(Error::conflict(text).hint(hint).into());
             }
             item.host_path = path;
         }
@@ -297,7 +297,7 @@ fn check_users(state: &State, plan: &Plan) -> NodeApiResult<()> {
                     let text =
                         format!("job {} is tied to the former node of {}", job.id, item.name);
                     let hint = "restore it with -job, or stop it first";
-                    return Err(Error::conflict(text).hint(hint).into_api());
+                    return Err(Error::conflict(text).hint(hint).into());
                 }
             }
         }

@@ -3,7 +3,7 @@
 
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
-use stead_feature::{IntoApi as _, Store, Variables, fail};
+use stead_feature::{Store, Variables, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::MAINTENANCE_NAMESPACE;
 use stead_model::project::record_prefix;
@@ -55,7 +55,7 @@ pub(super) fn find_variables(
                 "job {} cannot start without the variable {key}, which the backup does not provide",
                 job.id
             );
-            return Err(Error::conflict(text).hint("create it with `stead var put`").into_api());
+            return Err(Error::conflict(text).hint("create it with `stead var put`").into());
         }
     }
     for (key, items) in &found {

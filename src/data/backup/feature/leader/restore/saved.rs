@@ -1,7 +1,7 @@
 //! Reads the definition of a job, and the cluster's state, as they were at the time of a backup.
 
 use stead_api::snapshot::Snapshot;
-use stead_feature::{IntoApi as _, fail};
+use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::snapshot::SealedKeyring;
 use stead_model::{Items, StoredRow, VariableKey};
@@ -90,6 +90,6 @@ impl SavedState {
         };
         let text = "failed to decrypt the job's variables";
         let hint = "restore its data with -volume";
-        cpu_bound(decrypt).ok_or_else(|| Error::internal(text).hint(hint).into_api())
+        cpu_bound(decrypt).ok_or_else(|| Error::internal(text).hint(hint).into())
     }
 }

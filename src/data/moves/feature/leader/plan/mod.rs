@@ -20,8 +20,8 @@ use stead_view::MoveRequest;
 pub(crate) use self::target::check_placement;
 use crate::feature::journal::Journal;
 use crate::feature::{Moves, conflict};
+use stead_feature::Store;
 use stead_feature::fail;
-use stead_feature::{IntoApi as _, Store};
 
 /// The use of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(crate) fn find_node(state: &State, word: &str) -> NodeApiResult<Option<Arc<N
         [] => Error::not_found(format!("no node has the name or ID `{}`", excerpt(word))),
         _ => Error::invalid(format!("`{}` matches several nodes", excerpt(word))),
     };
-    Err(error.hint("`stead node status` lists the nodes and their IDs").into_api())
+    Err(error.hint("`stead node status` lists the nodes and their IDs").into())
 }
 
 /// Returns the move, or `None` if the request names only a node, and that has no data left.
@@ -101,7 +101,7 @@ pub(crate) async fn check_unchanged(
     let selected = source::select(cx, store, &journal.request, Purpose::Move).await?;
     if selected.is_none_or(|selected| selected.outline() != journal.outline) {
         let text = "the jobs that use the data have changed";
-        return Err(Error::conflict(text).hint("run the command again").into_api());
+        return Err(Error::conflict(text).hint("run the command again").into());
     }
     check_placement(store, journal)
 }

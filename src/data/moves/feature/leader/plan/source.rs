@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use stead_backup::feature::node::inventory;
-use stead_feature::{IntoApi as _, Store, fail};
+use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
 use stead_model::{JobKey, JobStatus, Node, NodeId, project};
@@ -97,7 +97,7 @@ fn source_node(state: &State, request: &MoveRequest, all: &[Located]) -> NodeApi
         (Some(one), Some(other)) => {
             let text =
                 format!("{subject} is on several nodes, such as {} and {}", one.name, other.name);
-            Err(Error::conflict(text).hint("select one with -from").into_api())
+            Err(Error::conflict(text).hint("select one with -from").into())
         }
         (None, _) => {
             let place = from.map_or_else(|| "any node".to_owned(), |node| node.name.clone());

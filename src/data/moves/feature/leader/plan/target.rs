@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use stead_backup::feature::node::trash;
-use stead_feature::{IntoApi as _, Store, fail, now};
+use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::endpoint::{Endpoint, Planned};
 use stead_model::host_volume::plugin_attribute;
@@ -130,7 +130,7 @@ fn placed(item: &Item, node: &Node) -> NodeApiResult<Item> {
             let Some(info) = node.host_volumes.get(name).filter(|info| info.id.is_empty()) else {
                 let text = format!("node {node_name} has no host volume {name}");
                 let hint = "add a `host_volume` block with an empty directory to its configuration";
-                return Err(Error::conflict(text).hint(hint).into_api());
+                return Err(Error::conflict(text).hint(hint).into());
             };
             PathBuf::from(&info.path)
         }
