@@ -6,7 +6,6 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::RangeInclusive;
 
 use lettre::message::Mailbox;
@@ -111,11 +110,7 @@ pub struct Channel {
     pub no_tls: bool,
 }
 
-impl fmt::Debug for Channel {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Channel").field("name", &self.name).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Channel, name);
 
 impl Channel {
     /// Checks all settings, and renders the template with sample alerts.
@@ -279,11 +274,7 @@ pub struct Heartbeat {
     pub ca: String,
 }
 
-impl fmt::Debug for Heartbeat {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Heartbeat").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Heartbeat);
 
 impl Heartbeat {
     /// Checks all settings.

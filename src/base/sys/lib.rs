@@ -66,6 +66,7 @@ pub mod openssl;
 pub mod openssl_stream;
 pub mod proxy_env;
 pub mod quota;
+mod redact;
 pub mod remove_tree;
 pub mod self_signed;
 pub mod task_socket;

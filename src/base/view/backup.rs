@@ -3,8 +3,6 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -83,11 +81,7 @@ pub struct BackupConfigRequest {
     pub skip_first_backup: bool,
 }
 
-impl fmt::Debug for BackupConfigRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BackupConfigRequest").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(BackupConfigRequest);
 
 /// The response of `PUT /v1/backup/config`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,11 +102,7 @@ pub struct BackupConfigured {
     pub next_run: i64,
 }
 
-impl fmt::Debug for BackupConfigured {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BackupConfigured").field("config", &self.config).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(BackupConfigured, config);
 
 /// The response of `GET /v1/backup/key`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,11 +112,7 @@ pub struct BackupKey {
     pub key: String,
 }
 
-impl fmt::Debug for BackupKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BackupKey").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(BackupKey);
 
 /// The response of `GET /v1/backup/status`. It does not access the target.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,5 @@
 //! The parts of an agent that its features work with.
 
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
@@ -46,11 +45,7 @@ pub struct Context {
     features: OnceLock<Weak<Features>>,
 }
 
-impl fmt::Debug for Context {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Context").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Context);
 
 impl Context {
     pub fn new(

@@ -1,6 +1,5 @@
 //! The features of one agent, and the calls that reach all of them in the order of their addition.
 
-use std::fmt;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all, ready};
@@ -39,11 +38,7 @@ pub struct Features {
     handlers: Vec<Box<dyn BoundHandler>>,
 }
 
-impl fmt::Debug for Features {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Features").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Features);
 
 impl Features {
     /// Adds a feature, and returns it for the features that use it.

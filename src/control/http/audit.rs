@@ -3,7 +3,6 @@
 //! Only the agent that the caller connected to reports a request. Forwarded requests, and those that
 //! features make, have neither a connection nor an [`Origin`].
 
-use std::fmt;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -47,11 +46,7 @@ pub struct Attempt<'a> {
     query: &'a Query,
 }
 
-impl fmt::Debug for Attempt<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Attempt").field("pattern", &self.pattern).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Attempt<'_>, pattern);
 
 impl Attempt<'_> {
     /// Returns the decoded value of the route's first wildcard.

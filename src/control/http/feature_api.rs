@@ -1,8 +1,6 @@
 //! The interface to stead's own features, such as the ingress and backups. `stead_feature`
 //! implements it, so that this crate does not depend on them.
 
-use std::fmt;
-
 use axum::http::Method;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -97,11 +95,7 @@ pub struct FeatureRequest<'a> {
     pub(crate) cx: &'a Context,
 }
 
-impl fmt::Debug for FeatureRequest<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FeatureRequest").field("path", &self.path).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(FeatureRequest<'_>, path);
 
 impl<'a> FeatureRequest<'a> {
     /// Returns the index of the matched route in [`FeatureApi::routes`].
@@ -184,11 +178,7 @@ pub enum FeatureResponse {
     Stream(&'static str, BoxStream<'static, NodeApiResult<Bytes>>),
 }
 
-impl fmt::Debug for FeatureResponse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FeatureResponse").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(FeatureResponse);
 
 /// The effects of the ingress on job submissions and metrics.
 pub trait IngressApi: Send + Sync {

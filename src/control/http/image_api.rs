@@ -74,11 +74,7 @@ pub struct RegistryAuth {
     pub token: String,
 }
 
-impl fmt::Debug for RegistryAuth {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RegistryAuth").field("username", &self.username).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(RegistryAuth, username);
 
 /// Body of `PUT /v1/client/images/pull`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]

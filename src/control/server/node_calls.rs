@@ -32,12 +32,8 @@ struct PendingCall {
     response: oneshot::Sender<Result<Value, CallError>>,
 }
 
-/// Omits the request, which may hold secrets.
-impl std::fmt::Debug for PendingCall {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PendingCall").field("node", &self.node).finish_non_exhaustive()
-    }
-}
+// Omits the request, which may hold secrets.
+stead_sys::redacted_debug!(PendingCall, node);
 
 /// Withdraws a call when its caller returns or is cancelled.
 struct CallGuard<'a> {

@@ -1,7 +1,6 @@
 //! Queries a Prometheus server through its HTTP API. No error contains the address or a credential.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use reqwest::{Client, StatusCode};
 use serde_json::Value;
@@ -27,11 +26,7 @@ pub struct Prometheus {
     client: OnceCell<Client>,
 }
 
-impl fmt::Debug for Prometheus {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Prometheus").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Prometheus);
 
 impl Prometheus {
     /// Reads the `config` of an `apm` block. The error is a key and the reason.

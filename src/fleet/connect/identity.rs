@@ -119,13 +119,7 @@ pub struct Authority {
     key: String,
 }
 
-impl fmt::Debug for Authority {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Authority")
-            .field("trust_domain", &self.trust_domain)
-            .finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Authority, trust_domain);
 
 impl Authority {
     /// Creates a root. Its dates are fixed, because a host without a hardware clock boots in 1970.

@@ -2,7 +2,6 @@
 //! failed call took effect.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,11 +83,7 @@ pub struct Api {
     pace: Arc<Pace>,
 }
 
-impl fmt::Debug for Api {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Api").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Api);
 
 impl Api {
     /// Creates a client without a token. Takes about 100 ms.

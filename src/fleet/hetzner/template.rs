@@ -1,7 +1,6 @@
 //! The settings of new servers. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use stead_model::Nanos;
@@ -29,11 +28,7 @@ pub struct Template {
     pub join_timeout: Nanos,
 }
 
-impl fmt::Debug for Template {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Template").field("server_type", &self.server_type).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Template, server_type);
 
 /// The installation of the agent on a new server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -37,11 +37,7 @@ pub struct Reply {
     pub body: Vec<u8>,
 }
 
-impl fmt::Debug for Reply {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reply").field("status", &self.status).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Reply, status);
 
 /// The method of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

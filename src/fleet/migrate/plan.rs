@@ -1,7 +1,6 @@
 //! The changes that an import makes in stead: decided before anything is written, then applied.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -51,11 +50,7 @@ impl Write {
     }
 }
 
-impl fmt::Debug for Write {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Write").field("target", &self.target).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Write, target);
 
 /// stead's version of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

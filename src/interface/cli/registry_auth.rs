@@ -15,13 +15,7 @@ pub struct RegistryCredentials {
     pub token: String,
 }
 
-impl std::fmt::Debug for RegistryCredentials {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RegistryCredentials")
-            .field("username", &self.username)
-            .finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(RegistryCredentials, username);
 
 /// Returns the credentials in docker's `config.json` for the registry of `image`. Returns `None` if
 /// there is no entry or the image is not from a registry.

@@ -154,11 +154,7 @@ impl Drop for TaskMask {
     }
 }
 
-impl std::fmt::Debug for TaskMask {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("TaskMask").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(TaskMask);
 
 /// Returns a task's command line and environment values, which a Viewer cannot read in its job.
 fn written_text(task: &Task) -> String {

@@ -153,11 +153,7 @@ pub struct RegistryAuth {
     pub server_address: Option<String>,
 }
 
-impl std::fmt::Debug for RegistryAuth {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RegistryAuth").field("username", &self.username).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(RegistryAuth, username);
 
 #[derive(Debug, Clone)]
 pub(crate) enum PlanKind {

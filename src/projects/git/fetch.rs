@@ -44,11 +44,7 @@ pub struct Remote {
     pub known_hosts: String,
 }
 
-impl std::fmt::Debug for Remote {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Remote").field("branch", &self.branch).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Remote, branch);
 
 /// The files of one commit. Dropping it removes them.
 #[derive(Debug)]

@@ -150,11 +150,7 @@ pub struct Record {
     state: Arc<State>,
 }
 
-impl std::fmt::Debug for Record {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Record").field("key", &self.key).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Record, key);
 
 /// Returns the projects that have a record, even a deleted one, with the index of its last change.
 pub(crate) fn keys(state: &State) -> BTreeMap<JobKey, u64> {

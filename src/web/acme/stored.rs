@@ -262,11 +262,7 @@ pub struct Account {
     pub credentials: String,
 }
 
-impl fmt::Debug for Account {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Account").field("directory", &self.directory).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Account, directory);
 
 /// The local CA.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,5 @@
 //! The one body type of requests and responses.
 
-use std::fmt;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -73,11 +72,7 @@ impl Body {
     }
 }
 
-impl fmt::Debug for Body {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Body").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Body);
 
 impl hyper::body::Body for Body {
     type Data = Bytes;

@@ -1,7 +1,5 @@
 //! Entries of the key-value store. Pure: no I/O, clock or randomness.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use crate::Index;
@@ -34,11 +32,7 @@ pub struct KvPair {
     pub modify_index: Index,
 }
 
-impl fmt::Debug for KvPair {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KvPair").field("key", &self.key).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(KvPair, key);
 
 mod base64_or_null {
     use base64::Engine as _;

@@ -5,8 +5,6 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use super::{AccessMode, AttachmentMode, Properties, Secrets, Topology, TopologyRequest};
@@ -33,15 +31,7 @@ pub struct MountCapability {
     pub mount_flags: Vec<String>,
 }
 
-impl fmt::Debug for MountCapability {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MountCapability")
-            .field("access_mode", &self.access_mode)
-            .field("attachment_mode", &self.attachment_mode)
-            .field("fs_type", &self.fs_type)
-            .finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(MountCapability, access_mode, attachment_mode, fs_type);
 
 /// Bounds of a volume's size in bytes. 0 means no bound.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -99,11 +99,7 @@ pub struct Secret {
     pub auth: Option<SecretAuth>,
 }
 
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Secret").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Secret);
 
 /// A token in a response. The `Debug` output hides it.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,8 +119,4 @@ pub struct SecretAuth {
     pub renewable: bool,
 }
 
-impl fmt::Debug for SecretAuth {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SecretAuth").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(SecretAuth);

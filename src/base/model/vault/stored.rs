@@ -6,7 +6,6 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -41,11 +40,7 @@ pub struct KvSecret {
     pub custom_metadata: Option<BTreeMap<String, String>>,
 }
 
-impl fmt::Debug for KvSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KvSecret").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(KvSecret);
 
 impl KvSecret {
     /// Reads the items of a variable. An item that is no longer valid JSON becomes a string.

@@ -95,11 +95,7 @@ pub struct Enrollment<'a> {
     pub region: &'a str,
 }
 
-impl std::fmt::Debug for Enrollment<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Enrollment").field("region", &self.region).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Enrollment<'_>, region);
 
 /// Obtains a certificate from the server at `address` and stores it in `files`.
 pub async fn enroll(

@@ -222,11 +222,7 @@ fn display_name(name: &str) -> String {
     format!("`{}`", shown.collect::<String>())
 }
 
-impl std::fmt::Debug for Tls {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Tls").field("files", &self.files).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Tls, files);
 
 impl Tls {
     /// Loads the files and checks that the certificate matches the agent's region and role.

@@ -1,7 +1,6 @@
 //! The RPCs with which a node calls a feature of the servers: one for the `node-call/…` routes, and
 //! those that a feature defines itself.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -50,11 +49,7 @@ pub struct NodeMethod {
     handler: Arc<Handler>,
 }
 
-impl fmt::Debug for NodeMethod {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeMethod").field("name", &self.name).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(NodeMethod, name);
 
 impl NodeMethod {
     /// `serve` receives the server, the authenticated node and its request.

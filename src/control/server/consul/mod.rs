@@ -42,11 +42,7 @@ pub struct Caller<'a> {
     pub is_on_bridge: &'a (dyn Fn(IpAddr) -> bool + Sync),
 }
 
-impl std::fmt::Debug for Caller<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Caller").field("node", &self.node).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Caller<'_>, node);
 
 impl Server {
     /// Answers a query. Unless `after` is 0, blocks for up to five minutes until the result differs

@@ -1,7 +1,6 @@
 //! Adds the credentials on the operator's host to a target URL.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::{Path, PathBuf};
 
 use stead_sys::text_file;
@@ -26,11 +25,7 @@ pub struct Access {
     pub env: BTreeMap<String, String>,
 }
 
-impl fmt::Debug for Access {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Access").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Access);
 
 /// Result of [`complete`].
 #[derive(Debug, Clone)]

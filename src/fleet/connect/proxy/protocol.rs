@@ -3,7 +3,6 @@
 //! The two ends may be of different releases, so every new field needs a default.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
@@ -25,11 +24,7 @@ pub struct Credentials {
     pub key: String,
 }
 
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Credentials").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Credentials);
 
 /// The configuration of one allocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

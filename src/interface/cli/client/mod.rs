@@ -51,11 +51,7 @@ pub struct ClientConfig {
     pub when_troubled: Option<fn(&str)>,
 }
 
-impl std::fmt::Debug for ClientConfig {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ClientConfig").field("address", &self.address).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(ClientConfig, address);
 
 /// Failure of an API request.
 #[derive(Debug, thiserror::Error)]

@@ -57,11 +57,7 @@ pub(crate) struct Evaluator<'h> {
     name_policy: UnknownNamePolicy,
 }
 
-impl std::fmt::Debug for Evaluator<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Evaluator").field("fuel", &self.fuel).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Evaluator<'_>, fuel);
 
 /// Treatment of undeclared names and function calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

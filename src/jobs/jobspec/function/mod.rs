@@ -63,11 +63,7 @@ pub(crate) struct Call<'a> {
     pub fuel: &'a Fuel,
 }
 
-impl std::fmt::Debug for Call<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Call").field("arguments", &self.arguments).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Call<'_>, arguments);
 
 impl Call<'_> {
     /// Charges work that depends on more than the size of the arguments.

@@ -154,8 +154,4 @@ impl Registries {
     }
 }
 
-impl std::fmt::Debug for Registries {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Registries").field("sources", &self.sources).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Registries, sources);

@@ -4,7 +4,6 @@ mod leader;
 mod routes;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use stead_feature::{Context, Feature, Route};
@@ -22,11 +21,7 @@ pub struct Apps {
     seed: Mutex<Option<String>>,
 }
 
-impl fmt::Debug for Apps {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Apps").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Apps);
 
 impl Apps {
     pub fn new(cx: &Arc<Context>) -> Self {

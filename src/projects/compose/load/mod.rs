@@ -43,7 +43,6 @@ mod words;
 mod yaml;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::PathBuf;
 
 use context::Context;
@@ -88,14 +87,7 @@ pub struct Loaded {
     document: serde_json::Value,
 }
 
-impl fmt::Debug for Loaded {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Loaded")
-            .field("project", &self.project)
-            .field("diagnostics", &self.diagnostics)
-            .finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Loaded, project, diagnostics);
 
 impl Loaded {
     /// Whether a diagnostic is an error.

@@ -55,11 +55,7 @@ pub struct Rendered {
     pub variables: BTreeMap<String, VariableUse>,
 }
 
-impl std::fmt::Debug for Rendered {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Rendered").field("services", &self.services).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Rendered, services);
 
 impl Rendered {
     /// Formats the document as YAML.

@@ -70,12 +70,8 @@ pub struct Extension {
     pub value: serde_json::Value,
 }
 
-/// Leaves out the value, which may contain secrets.
-impl std::fmt::Debug for Extension {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Extension").field("location", &self.location).finish_non_exhaustive()
-    }
-}
+// Leaves out the value, which may contain secrets.
+stead_sys::redacted_debug!(Extension, location);
 
 /// A top-level network. The loader reports its driver, options and address ranges.
 #[derive(Debug, Clone, Default)]

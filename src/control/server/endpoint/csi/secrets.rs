@@ -27,11 +27,7 @@ pub(crate) struct Credentials {
     pub(crate) mount_flags: Vec<String>,
 }
 
-impl std::fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Credentials").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Credentials);
 
 impl Credentials {
     pub(super) fn is_empty(&self) -> bool {

@@ -112,11 +112,7 @@ pub(crate) struct Feed {
     pub variables: Variables,
 }
 
-impl std::fmt::Debug for Feed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Feed").field("index", &self.index).finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Feed, index);
 
 impl Feed {
     /// Returns whether the feed can have no route.

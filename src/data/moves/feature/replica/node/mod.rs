@@ -7,7 +7,6 @@ mod standby;
 mod worker;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -34,11 +33,7 @@ type Slot = Arc<tokio::sync::Mutex<Session>>;
 #[derive(Default)]
 pub(crate) struct Slots(Mutex<BTreeMap<String, Slot>>);
 
-impl fmt::Debug for Slots {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Slots").finish_non_exhaustive()
-    }
-}
+stead_sys::redacted_debug!(Slots);
 
 impl Slots {
     /// Returns the slots that are in use.
