@@ -39,24 +39,19 @@ const OPERATOR_RULES: &str = r#"namespace "*" {
 }
 "#;
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Role {
-    #[default]
-    Viewer,
-    Operator,
-    Admin,
+stead_sys::text_enum! {
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub(crate) enum Role {
+        #[default]
+        Viewer = "viewer",
+        Operator = "operator",
+        Admin = "admin",
+    }
+    pub(crate) fn word;
 }
 
 impl Role {
-    pub(crate) fn word(self) -> &'static str {
-        match self {
-            Self::Viewer => "viewer",
-            Self::Operator => "operator",
-            Self::Admin => "admin",
-        }
-    }
-
     pub(crate) fn named(word: &str) -> Option<Self> {
         [Self::Viewer, Self::Operator, Self::Admin]
             .into_iter()

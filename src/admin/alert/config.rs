@@ -52,28 +52,21 @@ pub struct Config {
     pub heartbeat: Option<Heartbeat>,
 }
 
-/// The protocol of a channel.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Kind {
-    /// A topic of an ntfy server.
-    Ntfy,
-    /// An HTTP POST request.
-    #[default]
-    Webhook,
-    /// SMTP.
-    Email,
-}
-
-impl Kind {
-    /// Returns the name in the API, which is also the default name of a channel.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Ntfy => "ntfy",
-            Self::Webhook => "webhook",
-            Self::Email => "email",
-        }
+stead_sys::text_enum! {
+    /// The protocol of a channel.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum Kind {
+        /// A topic of an ntfy server.
+        Ntfy = "ntfy",
+        /// An HTTP POST request.
+        #[default]
+        Webhook = "webhook",
+        /// SMTP.
+        Email = "email",
     }
+    /// Returns the name in the API, which is also the default name of a channel.
+    pub fn name;
 }
 
 /// A destination of alerts, and the body of `PUT /v1/alerts/channels`.

@@ -8,64 +8,61 @@ const MAX_SUBJECT_BYTES: usize = 200;
 const MAX_TITLE_BYTES: usize = 200;
 const MAX_DETAIL_BYTES: usize = 600;
 
-/// A kind of alert. Channels filter by its name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Event {
-    /// A backup, or a check of the backups, failed.
-    BackupFailed,
-    /// No backup has succeeded for longer than the schedule allows.
-    BackupMissing,
-    /// A job's tasks fail repeatedly, stay unhealthy or have stopped.
-    CrashLoop,
-    /// The kernel killed a task that exceeded its memory limit.
-    OomKill,
-    /// A deployment failed.
-    DeploymentFailed,
-    /// The last run of a periodic job failed.
-    PeriodicFailed,
-    /// No node can run an allocation of a job.
-    PlacementFailed,
-    /// A node or a server is unreachable, or the network of a node's tasks is broken.
-    NodeLost,
-    /// The cluster has no leader.
-    QuorumLost,
-    /// A file system of a node is nearly full.
-    DiskFilling,
-    /// A certificate cannot be obtained or renewed.
-    CertificateFailed,
-    /// A newer image exists, and is not applied automatically.
-    UpdateAvailable,
-    /// A job runs a newer image.
-    UpdateApplied,
-    /// An update failed, and the previous image and data were restored.
-    UpdateRolledBack,
-    /// An update could not start or be rolled back, or the registry checks keep failing.
-    UpdateFailed,
-    /// The message of `stead alert test`.
-    Test,
-}
-
-/// The urgency of an alert, in ascending order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Severity {
-    /// No action is needed.
-    Info,
-    /// One job or resource needs attention.
-    Warning,
-    /// Data or the cluster is at risk.
-    Critical,
-}
-
-impl Severity {
-    /// Returns the name in messages and in the API.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Info => "info",
-            Self::Warning => "warning",
-            Self::Critical => "critical",
-        }
+stead_sys::text_enum! {
+    /// A kind of alert. Channels filter by its name.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum Event {
+        /// A backup, or a check of the backups, failed.
+        BackupFailed = "backup-failed",
+        /// No backup has succeeded for longer than the schedule allows.
+        BackupMissing = "backup-missing",
+        /// A job's tasks fail repeatedly, stay unhealthy or have stopped.
+        CrashLoop = "crash-loop",
+        /// The kernel killed a task that exceeded its memory limit.
+        OomKill = "oom-kill",
+        /// A deployment failed.
+        DeploymentFailed = "deployment-failed",
+        /// The last run of a periodic job failed.
+        PeriodicFailed = "periodic-failed",
+        /// No node can run an allocation of a job.
+        PlacementFailed = "placement-failed",
+        /// A node or a server is unreachable, or the network of a node's tasks is broken.
+        NodeLost = "node-lost",
+        /// The cluster has no leader.
+        QuorumLost = "quorum-lost",
+        /// A file system of a node is nearly full.
+        DiskFilling = "disk-filling",
+        /// A certificate cannot be obtained or renewed.
+        CertificateFailed = "certificate-failed",
+        /// A newer image exists, and is not applied automatically.
+        UpdateAvailable = "update-available",
+        /// A job runs a newer image.
+        UpdateApplied = "update-applied",
+        /// An update failed, and the previous image and data were restored.
+        UpdateRolledBack = "update-rolled-back",
+        /// An update could not start or be rolled back, or the registry checks keep failing.
+        UpdateFailed = "update-failed",
+        /// The message of `stead alert test`.
+        Test = "test",
     }
+    /// Returns the name in filters, messages and the API.
+    pub fn name;
+}
+
+stead_sys::text_enum! {
+    /// The urgency of an alert, in ascending order.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Severity {
+        /// No action is needed.
+        Info = "info",
+        /// One job or resource needs attention.
+        Warning = "warning",
+        /// Data or the cluster is at risk.
+        Critical = "critical",
+    }
+    /// Returns the name in messages and in the API.
+    pub fn name;
 }
 
 impl Event {
@@ -87,28 +84,6 @@ impl Event {
         Self::UpdateRolledBack,
         Self::UpdateFailed,
     ];
-
-    /// Returns the name in filters, messages and the API.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::BackupFailed => "backup-failed",
-            Self::BackupMissing => "backup-missing",
-            Self::CrashLoop => "crash-loop",
-            Self::OomKill => "oom-kill",
-            Self::DeploymentFailed => "deployment-failed",
-            Self::PeriodicFailed => "periodic-failed",
-            Self::PlacementFailed => "placement-failed",
-            Self::NodeLost => "node-lost",
-            Self::QuorumLost => "quorum-lost",
-            Self::DiskFilling => "disk-filling",
-            Self::CertificateFailed => "certificate-failed",
-            Self::UpdateAvailable => "update-available",
-            Self::UpdateApplied => "update-applied",
-            Self::UpdateRolledBack => "update-rolled-back",
-            Self::UpdateFailed => "update-failed",
-            Self::Test => "test",
-        }
-    }
 
     /// Returns the urgency of the event.
     pub fn severity(self) -> Severity {

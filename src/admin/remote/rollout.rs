@@ -5,13 +5,16 @@
 
 use stead_view::{ClusterHealth, ServerHealth};
 
-/// The roles, in the order of their upgrade.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Role {
-    NonVoter,
-    Follower,
-    Leader,
-    Client,
+stead_sys::text_enum! {
+    /// The roles, in the order of their upgrade.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Role {
+        NonVoter = "non-voter",
+        Follower = "follower",
+        Leader = "leader",
+        Client = "client",
+    }
+    pub fn as_str;
 }
 
 impl Role {
@@ -21,15 +24,6 @@ impl Role {
             Some(found) if found.voter => Self::Follower,
             Some(_) => Self::NonVoter,
             None => Self::Client,
-        }
-    }
-
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::NonVoter => "non-voter",
-            Self::Follower => "follower",
-            Self::Leader => "leader",
-            Self::Client => "client",
         }
     }
 }

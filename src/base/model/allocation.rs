@@ -256,38 +256,30 @@ pub enum DesiredStatus {
     Evict,
 }
 
-/// Allocation status reported by a node.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ClientStatus {
-    /// Not started.
-    #[default]
-    Pending,
-    /// At least one task is running.
-    Running,
-    /// Finished successfully.
-    Complete,
-    /// Finished with a failure.
-    Failed,
-    /// The node went down.
-    Lost,
-    /// The node is disconnected.
-    Unknown,
+stead_sys::text_enum! {
+    /// Allocation status reported by a node.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum ClientStatus {
+        /// Not started.
+        #[default]
+        Pending = "pending",
+        /// At least one task is running.
+        Running = "running",
+        /// Finished successfully.
+        Complete = "complete",
+        /// Finished with a failure.
+        Failed = "failed",
+        /// The node went down.
+        Lost = "lost",
+        /// The node is disconnected.
+        Unknown = "unknown",
+    }
+    /// Returns the serialized name.
+    pub fn as_str;
 }
 
 impl ClientStatus {
-    /// Returns the serialized name.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Pending => "pending",
-            Self::Running => "running",
-            Self::Complete => "complete",
-            Self::Failed => "failed",
-            Self::Lost => "lost",
-            Self::Unknown => "unknown",
-        }
-    }
-
     /// Whether the status is final.
     pub fn is_terminal(self) -> bool {
         match self {

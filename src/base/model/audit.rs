@@ -17,34 +17,24 @@ pub fn is_page(key: &VariableKey) -> bool {
     &*key.namespace == MAINTENANCE_NAMESPACE && key.path.starts_with(PREFIX)
 }
 
-/// The interface through which a request arrived.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
-pub enum Channel {
-    Ui,
-    Api,
-    Socket,
-    Consul,
-    Region,
-    /// A feature reported the event.
-    #[default]
-    #[serde(other)]
-    Other,
-}
-
-impl Channel {
-    /// Returns the human-readable name, which is empty for [`Self::Other`].
-    pub fn label(self) -> &'static str {
-        match self {
-            Self::Ui => "web UI",
-            Self::Api => "CLI or API",
-            Self::Socket => "local socket",
-            Self::Consul => "Consul API",
-            Self::Region => "another region",
-            Self::Other => "",
-        }
+stead_sys::text_enum! {
+    /// The interface through which a request arrived.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    #[non_exhaustive]
+    pub enum Channel {
+        Ui = "web UI",
+        Api = "CLI or API",
+        Socket = "local socket",
+        Consul = "Consul API",
+        Region = "another region",
+        /// A feature reported the event.
+        #[default]
+        #[serde(other)]
+        Other = "",
     }
+    /// Returns the human-readable name, which is empty for [`Self::Other`].
+    pub fn label;
 }
 
 /// An extension of a request that a part of the agent passes to the API for an outside caller.
@@ -55,32 +45,24 @@ pub struct Origin {
     pub address: Option<IpAddr>,
 }
 
-/// The result of an action.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
-pub enum Outcome {
-    /// The request succeeded. Work that it started may still fail.
-    Accepted,
-    /// The caller lacked a valid credential or a permission.
-    Refused,
-    Failed,
-    /// The caller disconnected before the response.
-    #[default]
-    #[serde(other)]
-    Unknown,
-}
-
-impl Outcome {
-    /// Returns the name in the API.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Accepted => "accepted",
-            Self::Refused => "refused",
-            Self::Failed => "failed",
-            Self::Unknown => "unknown",
-        }
+stead_sys::text_enum! {
+    /// The result of an action.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    #[non_exhaustive]
+    pub enum Outcome {
+        /// The request succeeded. Work that it started may still fail.
+        Accepted = "accepted",
+        /// The caller lacked a valid credential or a permission.
+        Refused = "refused",
+        Failed = "failed",
+        /// The caller disconnected before the response.
+        #[default]
+        #[serde(other)]
+        Unknown = "unknown",
     }
+    /// Returns the name in the API.
+    pub fn as_str;
 }
 
 /// An action of a user. No field may contain a secret.

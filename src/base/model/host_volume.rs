@@ -163,29 +163,22 @@ impl HostVolume {
     }
 }
 
-/// Whether jobs can use a volume.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum VolumeState {
-    /// The node has not listed the volume yet.
-    #[default]
-    #[serde(alias = "")]
-    Pending,
-    /// The node lists the volume.
-    Ready,
-    /// The node no longer lists the volume, is down or was purged.
-    Unavailable,
-}
-
-impl VolumeState {
-    /// Returns the state as the API spells it.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Pending => "pending",
-            Self::Ready => "ready",
-            Self::Unavailable => "unavailable",
-        }
+stead_sys::text_enum! {
+    /// Whether jobs can use a volume.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum VolumeState {
+        /// The node has not listed the volume yet.
+        #[default]
+        #[serde(alias = "")]
+        Pending = "pending",
+        /// The node lists the volume.
+        Ready = "ready",
+        /// The node no longer lists the volume, is down or was purged.
+        Unavailable = "unavailable",
     }
+    /// Returns the state as the API spells it.
+    pub fn as_str;
 }
 
 /// A pair of modes that a volume supports.

@@ -132,33 +132,25 @@ impl Job {
     }
 }
 
-/// The scheduler that handles a job.
-#[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
-)]
-#[serde(rename_all = "lowercase")]
-pub enum JobType {
-    /// Runs until stopped.
-    #[default]
-    Service,
-    /// Runs to completion.
-    Batch,
-    /// Runs on every node until stopped.
-    System,
-    /// Runs on every node to completion.
-    Sysbatch,
-}
-
-impl JobType {
-    /// Returns the serialized name.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Service => "service",
-            Self::Batch => "batch",
-            Self::System => "system",
-            Self::Sysbatch => "sysbatch",
-        }
+stead_sys::text_enum! {
+    /// The scheduler that handles a job.
+    #[derive(
+        Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
+    )]
+    #[serde(rename_all = "lowercase")]
+    pub enum JobType {
+        /// Runs until stopped.
+        #[default]
+        Service = "service",
+        /// Runs to completion.
+        Batch = "batch",
+        /// Runs on every node until stopped.
+        System = "system",
+        /// Runs on every node to completion.
+        Sysbatch = "sysbatch",
     }
+    /// Returns the serialized name.
+    pub fn as_str;
 }
 
 /// Status of a job, derived from its evaluations and allocations.

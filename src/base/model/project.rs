@@ -34,26 +34,19 @@ pub const MAX_ENTRIES: usize = 64;
 /// The keys of a container's `config` in which a project may reference secrets.
 pub const COMMAND_KEYS: [&str; 3] = ["entrypoint", "command", "args"];
 
-/// The state that a dependency must reach.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Condition {
-    /// The task runs, or has completed.
-    Started,
-    /// The task runs and its checks pass.
-    Healthy,
-    /// The task has exited with code 0.
-    Completed,
-}
-
-impl Condition {
-    /// Returns the name in [`DEPENDS_ON_META`].
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Started => "started",
-            Self::Healthy => "healthy",
-            Self::Completed => "completed",
-        }
+stead_sys::text_enum! {
+    /// The state that a dependency must reach.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub enum Condition {
+        /// The task runs, or has completed.
+        Started = "started",
+        /// The task runs and its checks pass.
+        Healthy = "healthy",
+        /// The task has exited with code 0.
+        Completed = "completed",
     }
+    /// Returns the name in [`DEPENDS_ON_META`].
+    pub fn as_str;
 }
 
 /// An entry of [`DEPENDS_ON_META`].

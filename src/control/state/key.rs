@@ -6,36 +6,40 @@ use stead_model::{AllocId, DeploymentId, EvalId, Index, JobKey, KeyId, NodeId, V
 
 use super::command::RowTable;
 
-/// A table of the state. Each has its own last-modified index, on which blocking list queries wait.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Table {
-    Nodes,
-    Jobs,
-    JobVersions,
-    JobSubmissions,
-    JobSummaries,
-    Evals,
-    Allocs,
-    Deployments,
-    Namespaces,
-    NodePools,
-    SchedulerConfig,
-    AutopilotConfig,
-    ScalingPolicies,
-    ScalingEvents,
-    PeriodicLaunches,
-    Salts,
-    RootKeys,
-    Variables,
-    ClusterMeta,
-    AclPolicies,
-    AclRoles,
-    AclTokens,
-    /// The service registry. Registrations are stored inside allocations, so this table has no rows
-    /// on disk.
-    Services,
-    /// Chunks of a snapshot that is being restored.
-    Restoration,
+stead_sys::text_enum! {
+    /// A table of the state. Each has its own last-modified index, on which blocking list queries wait.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+    pub enum Table {
+        Nodes = "nodes",
+        Jobs = "jobs",
+        JobVersions = "job_versions",
+        JobSubmissions = "job_submissions",
+        JobSummaries = "job_summaries",
+        Evals = "evals",
+        Allocs = "allocs",
+        Deployments = "deployments",
+        Namespaces = "namespaces",
+        NodePools = "node_pools",
+        SchedulerConfig = "scheduler_config",
+        AutopilotConfig = "autopilot_config",
+        ScalingPolicies = "scaling_policies",
+        ScalingEvents = "scaling_events",
+        PeriodicLaunches = "periodic_launches",
+        Salts = "salts",
+        RootKeys = "root_keys",
+        Variables = "variables",
+        ClusterMeta = "cluster_meta",
+        AclPolicies = "acl_policies",
+        AclRoles = "acl_roles",
+        AclTokens = "acl_tokens",
+        /// The service registry. Registrations are stored inside allocations, so this table has no rows
+        /// on disk.
+        Services = "services",
+        /// Chunks of a snapshot that is being restored.
+        Restoration = "restoration",
+    }
+    /// Returns the table's name on disk.
+    pub fn name;
 }
 
 impl Table {
@@ -66,36 +70,6 @@ impl Table {
         Self::Services,
         Self::Restoration,
     ];
-
-    /// Returns the table's name on disk.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Nodes => "nodes",
-            Self::Jobs => "jobs",
-            Self::JobVersions => "job_versions",
-            Self::JobSubmissions => "job_submissions",
-            Self::JobSummaries => "job_summaries",
-            Self::Evals => "evals",
-            Self::Allocs => "allocs",
-            Self::Deployments => "deployments",
-            Self::Namespaces => "namespaces",
-            Self::NodePools => "node_pools",
-            Self::SchedulerConfig => "scheduler_config",
-            Self::AutopilotConfig => "autopilot_config",
-            Self::ScalingPolicies => "scaling_policies",
-            Self::ScalingEvents => "scaling_events",
-            Self::PeriodicLaunches => "periodic_launches",
-            Self::Salts => "salts",
-            Self::RootKeys => "root_keys",
-            Self::Variables => "variables",
-            Self::ClusterMeta => "cluster_meta",
-            Self::AclPolicies => "acl_policies",
-            Self::AclRoles => "acl_roles",
-            Self::AclTokens => "acl_tokens",
-            Self::Services => "services",
-            Self::Restoration => "restoration",
-        }
-    }
 
     /// Looks up a table by its name on disk.
     pub fn named(name: &str) -> Option<Self> {

@@ -1,6 +1,5 @@
 //! Patterns of paths that a backup leaves out, in the syntax of `.gitignore`.
 
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -50,11 +49,7 @@ impl Excludes {
     }
 }
 
-impl fmt::Debug for Excludes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Excludes(..)")
-    }
-}
+stead_sys::redacted_debug!(Excludes = "Excludes(..)");
 
 #[cfg(test)]
 mod tests {

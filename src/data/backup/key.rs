@@ -2,7 +2,6 @@
 //!
 //! It has 28 random symbols of Crockford's base 32 (140 bits) and 4 check symbols, in groups of 4.
 
-use std::fmt;
 use std::str::FromStr;
 
 use rustic_core::repofile::MasterKey;
@@ -42,11 +41,7 @@ impl RecoveryKey {
     }
 }
 
-impl fmt::Debug for RecoveryKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("RecoveryKey(..)")
-    }
-}
+stead_sys::redacted_debug!(RecoveryKey = "RecoveryKey(..)");
 
 impl FromStr for RecoveryKey {
     type Err = EngineError;

@@ -176,58 +176,42 @@ impl Manifest {
     }
 }
 
-/// The kind of an item.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Kind {
-    /// The cluster state.
-    State,
-    /// The job definitions, which a running cluster can read without restoring the state.
-    Jobs,
-    /// An agent's configuration and identity. If it failed, the node's volumes may be missing too.
-    Node,
-    /// A host volume, a named volume or the source of a bind mount.
-    #[default]
-    Volume,
-    /// The output of a task's dump command.
-    Dump,
-}
-
-impl Kind {
+stead_sys::text_enum! {
+    /// The kind of an item.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum Kind {
+        /// The cluster state.
+        State = "state",
+        /// The job definitions, which a running cluster can read without restoring the state.
+        Jobs = "jobs",
+        /// An agent's configuration and identity. If it failed, the node's volumes may be missing too.
+        Node = "node",
+        /// A host volume, a named volume or the source of a bind mount.
+        #[default]
+        Volume = "volume",
+        /// The output of a task's dump command.
+        Dump = "dump",
+    }
     /// Returns the name that tags and the API use.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::State => "state",
-            Self::Jobs => "jobs",
-            Self::Node => "node",
-            Self::Volume => "volume",
-            Self::Dump => "dump",
-        }
+    pub fn as_str;
+}
+
+stead_sys::text_enum! {
+    /// Whether a backup holds an item.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum Status {
+        /// The item was uploaded.
+        Saved = "saved",
+        /// The item is excluded, or of a kind that is not backed up.
+        Skipped = "skipped",
+        /// The item should have been saved.
+        #[default]
+        Failed = "failed",
     }
-}
-
-/// Whether a backup holds an item.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Status {
-    /// The item was uploaded.
-    Saved,
-    /// The item is excluded, or of a kind that is not backed up.
-    Skipped,
-    /// The item should have been saved.
-    #[default]
-    Failed,
-}
-
-impl Status {
     /// Returns the name that the API uses.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Saved => "saved",
-            Self::Skipped => "skipped",
-            Self::Failed => "failed",
-        }
-    }
+    pub fn as_str;
 }
 
 /// A job that uses an item.

@@ -85,11 +85,7 @@ impl PrivateKey {
     }
 }
 
-impl fmt::Debug for PrivateKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("PrivateKey(..)")
-    }
-}
+stead_sys::redacted_debug!(PrivateKey = "PrivateKey(..)");
 
 impl FromStr for PrivateKey {
     type Err = InvalidKey;

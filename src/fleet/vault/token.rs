@@ -1,7 +1,5 @@
 //! Login, and the renewal and revocation of tokens and leases.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -26,11 +24,7 @@ impl From<String> for Token {
     }
 }
 
-impl fmt::Debug for Token {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Token")
-    }
-}
+stead_sys::redacted_debug!(Token = "Token");
 
 /// Lifetime of a token or lease after it was issued or renewed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

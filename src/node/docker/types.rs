@@ -120,42 +120,28 @@ pub struct Mount {
     pub read_only: bool,
 }
 
-/// State of a container.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum State {
-    #[default]
-    Running,
-    /// It has exited and waits for its next start.
-    Restarting,
-    Exited,
-}
-
-impl State {
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Running => "running",
-            Self::Restarting => "restarting",
-            Self::Exited => "exited",
-        }
+stead_sys::text_enum! {
+    /// State of a container.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+    pub enum State {
+        #[default]
+        Running = "running",
+        /// It has exited and waits for its next start.
+        Restarting = "restarting",
+        Exited = "exited",
     }
+    pub(crate) fn as_str;
 }
 
-/// Combined result of a container's checks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Health {
-    Healthy,
-    Starting,
-    Unhealthy,
-}
-
-impl Health {
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Healthy => "healthy",
-            Self::Starting => "starting",
-            Self::Unhealthy => "unhealthy",
-        }
+stead_sys::text_enum! {
+    /// Combined result of a container's checks.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Health {
+        Healthy = "healthy",
+        Starting = "starting",
+        Unhealthy = "unhealthy",
     }
+    pub(crate) fn as_str;
 }
 
 /// An event of a container.

@@ -3,7 +3,6 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -95,11 +94,7 @@ impl Default for Dockerfile {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Secret(pub Vec<u8>);
 
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret")
-    }
-}
+stead_sys::redacted_debug!(Secret = "Secret");
 
 /// The progress of a request. The last event is `Done` or `Error`.
 #[derive(Debug, Clone, Serialize, Deserialize)]

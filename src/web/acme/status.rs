@@ -10,32 +10,23 @@ use crate::stored::{Certificate, Failure, Progress, Source, Stored};
 /// Longest time before its expiry at which the operator's certificate gets a warning.
 const OWN_WARNING: i64 = 30 * crate::DAY;
 
-/// The condition of a name's certificate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum State {
-    /// There is no certificate yet, and no failure.
-    Pending,
-    /// There is no certificate, and [`Status::problem`] has the reason.
-    Failed,
-    /// The certificate is valid.
-    Valid,
-    /// The certificate is valid, but its renewal failed or is up to the operator.
-    Expiring,
-    /// The certificate has expired.
-    Expired,
-}
-
-impl State {
-    /// Returns the name in lower case.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Pending => "pending",
-            Self::Failed => "failed",
-            Self::Valid => "valid",
-            Self::Expiring => "expiring",
-            Self::Expired => "expired",
-        }
+stead_sys::text_enum! {
+    /// The condition of a name's certificate.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub enum State {
+        /// There is no certificate yet, and no failure.
+        Pending = "pending",
+        /// There is no certificate, and [`Status::problem`] has the reason.
+        Failed = "failed",
+        /// The certificate is valid.
+        Valid = "valid",
+        /// The certificate is valid, but its renewal failed or is up to the operator.
+        Expiring = "expiring",
+        /// The certificate has expired.
+        Expired = "expired",
     }
+    /// Returns the name in lower case.
+    pub fn as_str;
 }
 
 /// The certificate that is served for a name. It holds no secret. Times are Unix seconds.

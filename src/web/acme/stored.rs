@@ -80,27 +80,20 @@ record!(Request, "certs/request/", name);
 record!(Account, "leader/account/", directory);
 record!(LocalCa, "leader/local-ca/", name);
 
-/// The origin of a certificate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Source {
-    /// An ACME CA.
-    Acme,
-    /// The cluster's local CA.
-    Local,
-    /// The operator.
-    Own,
-}
-
-impl Source {
-    /// Returns `acme`, `local` or `own`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Acme => "acme",
-            Self::Local => "local",
-            Self::Own => "own",
-        }
+stead_sys::text_enum! {
+    /// The origin of a certificate.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum Source {
+        /// An ACME CA.
+        Acme = "acme",
+        /// The cluster's local CA.
+        Local = "local",
+        /// The operator.
+        Own = "own",
     }
+    /// Returns `acme`, `local` or `own`.
+    pub fn as_str;
 }
 
 /// A certificate with its key.

@@ -53,27 +53,20 @@ const MAX_LOG_BYTES: usize = 20 << 10;
 /// Upper bound of the encoded fields around an alert.
 const OVERHEAD_BYTES: usize = 240;
 
-/// The role of an entry in the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Phase {
-    /// A problem began.
-    Firing,
-    /// A problem ended.
-    Resolved,
-    /// A single event, which has no end.
-    Notice,
-}
-
-impl Phase {
-    /// Returns the name in messages.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Firing => "firing",
-            Self::Resolved => "resolved",
-            Self::Notice => "notice",
-        }
+stead_sys::text_enum! {
+    /// The role of an entry in the log.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum Phase {
+        /// A problem began.
+        Firing = "firing",
+        /// A problem ended.
+        Resolved = "resolved",
+        /// A single event, which has no end.
+        Notice = "notice",
     }
+    /// Returns the name in messages.
+    pub fn name;
 }
 
 /// An alert or a recovery notice in the log.

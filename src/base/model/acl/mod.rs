@@ -18,7 +18,6 @@ pub mod login;
 pub mod rules;
 pub mod user;
 
-use std::fmt;
 use std::hint::black_box;
 use std::sync::Arc;
 
@@ -74,11 +73,7 @@ impl PartialEq for Secret {
     }
 }
 
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret")
-    }
-}
+stead_sys::redacted_debug!(Secret = "Secret");
 
 impl From<String> for Secret {
     fn from(text: String) -> Self {

@@ -75,30 +75,22 @@ pub struct ServiceAddress {
     pub port: u16,
 }
 
-/// Status of a check, from best to worst.
-#[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-#[serde(rename_all = "lowercase")]
-pub enum HealthStatus {
-    #[default]
-    Passing,
-    Warning,
-    Critical,
-    /// Taken out of service by an operator. Consul reports such a check as critical.
-    Maintenance,
-}
-
-impl HealthStatus {
-    /// Returns Consul's name of the status.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Passing => "passing",
-            Self::Warning => "warning",
-            Self::Critical => "critical",
-            Self::Maintenance => "maintenance",
-        }
+stead_sys::text_enum! {
+    /// Status of a check, from best to worst.
+    #[derive(
+        Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    )]
+    #[serde(rename_all = "lowercase")]
+    pub enum HealthStatus {
+        #[default]
+        Passing = "passing",
+        Warning = "warning",
+        Critical = "critical",
+        /// Taken out of service by an operator. Consul reports such a check as critical.
+        Maintenance = "maintenance",
     }
+    /// Returns Consul's name of the status.
+    pub fn as_str;
 }
 
 /// The latest result of a check of a node or a service.

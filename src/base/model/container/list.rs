@@ -61,27 +61,20 @@ impl State {
     }
 }
 
-/// Result of a running container's health check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Health {
-    /// It has no verdict yet.
-    Starting,
-    /// It passes.
-    Healthy,
-    /// It fails.
-    Unhealthy,
-}
-
-impl Health {
-    /// Returns Docker's name.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Starting => "starting",
-            Self::Healthy => "healthy",
-            Self::Unhealthy => "unhealthy",
-        }
+stead_sys::text_enum! {
+    /// Result of a running container's health check.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum Health {
+        /// It has no verdict yet.
+        Starting = "starting",
+        /// It passes.
+        Healthy = "healthy",
+        /// It fails.
+        Unhealthy = "unhealthy",
     }
+    /// Returns Docker's name.
+    pub fn as_str;
 }
 
 /// One of Docker's container events.

@@ -44,18 +44,22 @@ pub const UNPAUSED: &str = "Unpaused";
 /// See [`PAUSED`].
 pub const REMOVED: &str = "Removed";
 
-/// The operator's request that keeps a container from running.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Hold {
-    /// It was placed without a start.
-    Created,
-    /// It was stopped or killed.
-    Stopped,
-    /// Its files and logs are deleted.
-    Removed,
-    /// Its processes are frozen.
-    Paused,
+stead_sys::text_enum! {
+    /// The operator's request that keeps a container from running.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum Hold {
+        /// It was placed without a start.
+        Created = "created",
+        /// It was stopped or killed.
+        Stopped = "stopped",
+        /// Its files and logs are deleted.
+        Removed = "removed",
+        /// Its processes are frozen.
+        Paused = "paused",
+    }
+    /// Returns the value in [`TaskState::paused`].
+    pub fn as_str;
 }
 
 impl Hold {
@@ -63,16 +67,6 @@ impl Hold {
     pub fn of(state: &TaskState) -> Option<Self> {
         let all = [Self::Created, Self::Stopped, Self::Removed, Self::Paused];
         all.into_iter().find(|hold| hold.as_str() == state.paused)
-    }
-
-    /// Returns the value in [`TaskState::paused`].
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Created => "created",
-            Self::Stopped => "stopped",
-            Self::Removed => "removed",
-            Self::Paused => "paused",
-        }
     }
 }
 

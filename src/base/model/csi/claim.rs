@@ -28,28 +28,21 @@ pub struct Claim {
     pub error: String,
 }
 
-/// Progress of an [`Attachment`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum AttachmentState {
-    /// The controller must attach the volume, and may have done so.
-    #[default]
-    Attaching,
-    /// The node can stage and publish the volume.
-    Attached,
-    /// The controller must detach the volume, and may have done so.
-    Detaching,
-}
-
-impl AttachmentState {
-    /// Returns the name in JSON.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Attaching => "attaching",
-            Self::Attached => "attached",
-            Self::Detaching => "detaching",
-        }
+stead_sys::text_enum! {
+    /// Progress of an [`Attachment`].
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum AttachmentState {
+        /// The controller must attach the volume, and may have done so.
+        #[default]
+        Attaching = "attaching",
+        /// The node can stage and publish the volume.
+        Attached = "attached",
+        /// The controller must detach the volume, and may have done so.
+        Detaching = "detaching",
     }
+    /// Returns the name in JSON.
+    pub fn as_str;
 }
 
 /// The connection of a volume to one node at the storage provider.

@@ -13,28 +13,23 @@ use crate::task::Task;
 use crate::time::{self, Nanos, Timestamp};
 use crate::{Index, go_json};
 
-/// The CSI services that a plugin task offers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum PluginType {
-    /// Stages and publishes volumes on its node.
-    Node,
-    /// Creates and attaches volumes at the provider.
-    Controller,
-    /// Both.
-    Monolith,
+stead_sys::text_enum! {
+    /// The CSI services that a plugin task offers.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum PluginType {
+        /// Stages and publishes volumes on its node.
+        Node = "node",
+        /// Creates and attaches volumes at the provider.
+        Controller = "controller",
+        /// Both.
+        Monolith = "monolith",
+    }
+    /// Returns the name in job files and JSON.
+    pub fn as_str;
 }
 
 impl PluginType {
-    /// Returns the name in job files and JSON.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Node => "node",
-            Self::Controller => "controller",
-            Self::Monolith => "monolith",
-        }
-    }
-
     /// Whether the task offers the node service.
     pub fn is_node(self) -> bool {
         self != Self::Controller

@@ -28,24 +28,28 @@ pub fn volume_id(request: &VolumeRequest, instance: u64) -> String {
     }
 }
 
-/// The nodes and writers that can use a volume at once.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum AccessMode {
-    /// Not set. The mode of a volume without claims.
-    #[default]
-    #[serde(rename = "")]
-    Unknown,
-    /// One reader.
-    SingleNodeReaderOnly,
-    /// One reader or writer.
-    SingleNodeWriter,
-    /// Readers on any number of nodes.
-    MultiNodeReaderOnly,
-    /// One writer, and readers on any number of nodes.
-    MultiNodeSingleWriter,
-    /// Readers and writers on any number of nodes.
-    MultiNodeMultiWriter,
+stead_sys::text_enum! {
+    /// The nodes and writers that can use a volume at once.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum AccessMode {
+        /// Not set. The mode of a volume without claims.
+        #[default]
+        #[serde(rename = "")]
+        Unknown = "",
+        /// One reader.
+        SingleNodeReaderOnly = "single-node-reader-only",
+        /// One reader or writer.
+        SingleNodeWriter = "single-node-writer",
+        /// Readers on any number of nodes.
+        MultiNodeReaderOnly = "multi-node-reader-only",
+        /// One writer, and readers on any number of nodes.
+        MultiNodeSingleWriter = "multi-node-single-writer",
+        /// Readers and writers on any number of nodes.
+        MultiNodeMultiWriter = "multi-node-multi-writer",
+    }
+    /// Returns the name in job files and JSON.
+    pub fn as_str;
 }
 
 impl AccessMode {
@@ -57,18 +61,6 @@ impl AccessMode {
         Self::MultiNodeSingleWriter,
         Self::MultiNodeMultiWriter,
     ];
-
-    /// Returns the name in job files and JSON.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Unknown => "",
-            Self::SingleNodeReaderOnly => "single-node-reader-only",
-            Self::SingleNodeWriter => "single-node-writer",
-            Self::MultiNodeReaderOnly => "multi-node-reader-only",
-            Self::MultiNodeSingleWriter => "multi-node-single-writer",
-            Self::MultiNodeMultiWriter => "multi-node-multi-writer",
-        }
-    }
 
     /// Returns the mode called `name`.
     pub fn parse(name: &str) -> Option<Self> {
@@ -92,30 +84,25 @@ impl AccessMode {
     }
 }
 
-/// The form in which a task sees a volume.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum AttachmentMode {
-    /// Not set. The mode of a volume without claims.
-    #[default]
-    #[serde(rename = "")]
-    Unknown,
-    /// A mounted file system.
-    FileSystem,
-    /// A device node.
-    BlockDevice,
+stead_sys::text_enum! {
+    /// The form in which a task sees a volume.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum AttachmentMode {
+        /// Not set. The mode of a volume without claims.
+        #[default]
+        #[serde(rename = "")]
+        Unknown = "",
+        /// A mounted file system.
+        FileSystem = "file-system",
+        /// A device node.
+        BlockDevice = "block-device",
+    }
+    /// Returns the name in job files and JSON.
+    pub fn as_str;
 }
 
 impl AttachmentMode {
-    /// Returns the name in job files and JSON.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Unknown => "",
-            Self::FileSystem => "file-system",
-            Self::BlockDevice => "block-device",
-        }
-    }
-
     /// Returns the mode called `name`.
     pub fn parse(name: &str) -> Option<Self> {
         [Self::FileSystem, Self::BlockDevice].into_iter().find(|mode| mode.as_str() == name)

@@ -6,33 +6,27 @@ const SEPARATOR: &str = " - ";
 const ROLLING_BACK: &str = "rolling back to job version ";
 const NOT_ROLLING_BACK: &str = "not rolling back to stable job version ";
 
-/// The reason why a deployment has failed or waits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum DeploymentCause {
-    /// No allocation became healthy before the progress deadline.
-    ProgressDeadline,
-    /// Allocations were unhealthy.
-    Unhealthy,
-    /// An operator marked it as failed.
-    MarkedFailed,
-    /// An operator must promote the canaries.
-    ManualPromotion,
+stead_sys::text_enum! {
+    /// The reason why a deployment has failed or waits.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub enum DeploymentCause {
+        /// No allocation became healthy before the progress deadline.
+        ProgressDeadline = "Failed due to progress deadline",
+        /// Allocations were unhealthy.
+        Unhealthy = "Failed due to unhealthy allocations",
+        /// An operator marked it as failed.
+        MarkedFailed = "Deployment marked as failed",
+        /// An operator must promote the canaries.
+        ManualPromotion = "Deployment is running but requires manual promotion",
+    }
+    /// Returns the start of the description.
+    pub fn text;
 }
 
 impl DeploymentCause {
     const ALL: [Self; 4] =
         [Self::ProgressDeadline, Self::Unhealthy, Self::MarkedFailed, Self::ManualPromotion];
-
-    /// Returns the start of the description.
-    pub const fn text(self) -> &'static str {
-        match self {
-            Self::ProgressDeadline => "Failed due to progress deadline",
-            Self::Unhealthy => "Failed due to unhealthy allocations",
-            Self::MarkedFailed => "Deployment marked as failed",
-            Self::ManualPromotion => "Deployment is running but requires manual promotion",
-        }
-    }
 }
 
 /// The result of `auto_revert`, with the job's stable version. It displays as the end of the

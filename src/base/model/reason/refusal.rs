@@ -2,42 +2,46 @@
 
 use std::fmt;
 
-/// The cause of a failed API request. It displays as the phrase that identifies it in an error.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Refusal {
-    /// The servers have no leader.
-    NoLeader,
-    /// The request needs ACLs.
-    AclDisabled,
-    /// The request needs a connection between agents.
-    RpcDisabled,
-    /// The job's modify index is not the expected one.
-    IndexConflict,
-    /// The job's version is not the expected one.
-    VersionConflict,
-    /// The target of a revert is the current version.
-    CurrentVersion,
-    /// A job cannot be scaled during its deployment.
-    ActiveDeployment,
-    /// The path of a variable is malformed.
-    InvalidPath,
-    /// The built-in secret store cannot serve the query.
-    NeedsVault,
-    /// No node is feasible for a host volume, and no node has one of its name.
-    NoNodeForVolume,
-    /// No node is feasible for a host volume, and some have one of its name.
-    VolumeNameTaken,
-    /// The CSI plugin of a volume is not registered.
-    UnknownPlugin,
-    /// Allocations use the volume.
-    VolumeInUse,
-    /// The job file calls `file()` or a similar function, and the agent parses it.
-    FilesDisabled,
-    /// A forwarded write has no response, so it may have taken effect.
-    ResponseLost,
-    /// An object does not exist.
-    NotFound,
+stead_sys::text_enum! {
+    /// The cause of a failed API request. It displays as the phrase that identifies it in an error.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub enum Refusal {
+        /// The servers have no leader.
+        NoLeader = "No cluster leader",
+        /// The request needs ACLs.
+        AclDisabled = "ACL support disabled",
+        /// The request needs a connection between agents.
+        RpcDisabled = "RPC is not enabled",
+        /// The job's modify index is not the expected one.
+        IndexConflict = "Enforcing job modify index",
+        /// The job's version is not the expected one.
+        VersionConflict = "enforcing version",
+        /// The target of a revert is the current version.
+        CurrentVersion = "can't revert to current version",
+        /// A job cannot be scaled during its deployment.
+        ActiveDeployment = "job scaling blocked due to active deployment",
+        /// The path of a variable is malformed.
+        InvalidPath = "invalid path",
+        /// The built-in secret store cannot serve the query.
+        NeedsVault = "needs a real Vault",
+        /// No node is feasible for a host volume, and no node has one of its name.
+        NoNodeForVolume = ": 0 nodes had existing volume",
+        /// No node is feasible for a host volume, and some have one of its name.
+        VolumeNameTaken = "nodes had existing volume",
+        /// The CSI plugin of a volume is not registered.
+        UnknownPlugin = "no CSI plugin named",
+        /// Allocations use the volume.
+        VolumeInUse = "in use by allocations",
+        /// The job file calls `file()` or a similar function, and the agent parses it.
+        FilesDisabled = "filesystem function disabled",
+        /// A forwarded write has no response, so it may have taken effect.
+        ResponseLost = "the answer did not come",
+        /// An object does not exist.
+        NotFound = "not found",
+    }
+    /// Returns the identifying phrase.
+    pub fn text;
 }
 
 impl Refusal {
@@ -59,28 +63,6 @@ impl Refusal {
         Self::ResponseLost,
     ];
 
-    /// Returns the identifying phrase.
-    pub const fn text(self) -> &'static str {
-        match self {
-            Self::NoLeader => "No cluster leader",
-            Self::AclDisabled => "ACL support disabled",
-            Self::RpcDisabled => "RPC is not enabled",
-            Self::IndexConflict => "Enforcing job modify index",
-            Self::VersionConflict => "enforcing version",
-            Self::CurrentVersion => "can't revert to current version",
-            Self::ActiveDeployment => "job scaling blocked due to active deployment",
-            Self::InvalidPath => "invalid path",
-            Self::NeedsVault => "needs a real Vault",
-            Self::NoNodeForVolume => ": 0 nodes had existing volume",
-            Self::VolumeNameTaken => "nodes had existing volume",
-            Self::UnknownPlugin => "no CSI plugin named",
-            Self::VolumeInUse => "in use by allocations",
-            Self::FilesDisabled => "filesystem function disabled",
-            Self::ResponseLost => "the answer did not come",
-            Self::NotFound => "not found",
-        }
-    }
-
     /// Classifies the text of an error, which may have a prefix. The earliest phrase counts, because
     /// the rest may quote the user's input.
     pub fn of(message: &str) -> Option<Self> {
@@ -96,28 +78,23 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// The cause of a failed request for a file of an allocation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum FileRefusal {
-    /// The file is in a task's secrets directory.
-    Secret,
-    /// The path leads out of the allocation's directory.
-    Escapes,
-    /// The file does not exist.
-    Missing,
+stead_sys::text_enum! {
+    /// The cause of a failed request for a file of an allocation.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub enum FileRefusal {
+        /// The file is in a task's secrets directory.
+        Secret = "Reading secret file prohibited",
+        /// The path leads out of the allocation's directory.
+        Escapes = "Path escapes the alloc directory",
+        /// The file does not exist.
+        Missing = "no such file or directory",
+    }
+    /// Returns the identifying phrase.
+    pub fn text;
 }
 
 impl FileRefusal {
-    /// Returns the identifying phrase.
-    pub const fn text(self) -> &'static str {
-        match self {
-            Self::Secret => "Reading secret file prohibited",
-            Self::Escapes => "Path escapes the alloc directory",
-            Self::Missing => "no such file or directory",
-        }
-    }
-
     /// Classifies the text of an error.
     pub fn of(message: &str) -> Option<Self> {
         let found =

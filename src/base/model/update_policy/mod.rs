@@ -32,26 +32,19 @@ const MAX_VALUE_BYTES: usize = 256;
 const HOUR_SECS: i64 = 3600;
 const DAY_SECS: i64 = 24 * HOUR_SECS;
 
-/// The treatment of an available update.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
-    /// The registry is checked only on request.
-    Off,
-    /// An alert reports the update.
-    Notify,
-    /// The update is applied.
-    Auto,
-}
-
-impl Mode {
-    /// Returns the name in the API.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Off => "off",
-            Self::Notify => "notify",
-            Self::Auto => "auto",
-        }
+stead_sys::text_enum! {
+    /// The treatment of an available update.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub enum Mode {
+        /// The registry is checked only on request.
+        Off = "off",
+        /// An alert reports the update.
+        Notify = "notify",
+        /// The update is applied.
+        Auto = "auto",
     }
+    /// Returns the name in the API.
+    pub fn as_str;
 }
 
 /// The update settings of one task.

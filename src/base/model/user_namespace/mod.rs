@@ -25,16 +25,20 @@ pub const REASON_ATTRIBUTE: &str = "stead.user_namespaces.reason";
 /// Number of user IDs in a namespace, and of group IDs.
 pub const ID_COUNT: u32 = 1 << 20;
 
-/// The setting of a job. It does not apply to a container with an [`Exemption`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Setting {
-    /// Containers have the host's users.
-    #[default]
-    Off,
-    /// Containers get the namespace where the node and their file systems allow it.
-    Auto,
-    /// A container that cannot get the namespace does not start.
-    Required,
+stead_sys::text_enum! {
+    /// The setting of a job. It does not apply to a container with an [`Exemption`].
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+    pub enum Setting {
+        /// Containers have the host's users.
+        #[default]
+        Off = "off",
+        /// Containers get the namespace where the node and their file systems allow it.
+        Auto = "auto",
+        /// A container that cannot get the namespace does not start.
+        Required = "required",
+    }
+    /// Returns the value in [`META`].
+    pub fn as_str;
 }
 
 impl Setting {
@@ -51,15 +55,6 @@ impl Setting {
     /// Returns the job's setting. An invalid one is off.
     pub fn of(job: &Job) -> Self {
         job_meta::user_namespace(job).value().unwrap_or_default()
-    }
-
-    /// Returns the value in [`META`].
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Off => "off",
-            Self::Auto => "auto",
-            Self::Required => "required",
-        }
     }
 }
 

@@ -58,11 +58,7 @@ pub struct CertificateAuthority {
     key: String,
 }
 
-impl std::fmt::Debug for CertificateAuthority {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("CertificateAuthority")
-    }
-}
+stead_sys::redacted_debug!(CertificateAuthority = "CertificateAuthority");
 
 /// Public key of an enrolling agent, in DER.
 struct PublicKey<'a>(&'a [u8]);

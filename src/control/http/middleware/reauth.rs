@@ -28,11 +28,7 @@ const CONFIRM_DELAY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct AuthExpiry(Arc<Mutex<Option<BoxFuture<'static, ()>>>>);
 
-impl std::fmt::Debug for AuthExpiry {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("AuthExpiry")
-    }
-}
+stead_sys::redacted_debug!(AuthExpiry = "AuthExpiry");
 
 impl AuthExpiry {
     /// Completes when access is revoked.

@@ -16,33 +16,26 @@ pub(crate) use divergence::AckedLogIds;
 use futures::future::BoxFuture;
 pub(crate) use serve::{RpcHandler, serve};
 
-/// Type of a Raft RPC. A transport may use a separate path or stream for each.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum RpcKind {
-    /// `AppendEntries`, which also serves as the heartbeat.
-    Append,
-    /// `RequestVote`.
-    Vote,
-    /// `PreVote`: checks whether an election could succeed, without raising the term.
-    PreVote,
-    /// One chunk of `InstallSnapshot`.
-    Snapshot,
-    /// Makes the recipient start an election immediately.
-    TransferLeader,
+stead_sys::text_enum! {
+    /// Type of a Raft RPC. A transport may use a separate path or stream for each.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+    pub enum RpcKind {
+        /// `AppendEntries`, which also serves as the heartbeat.
+        Append = "append",
+        /// `RequestVote`.
+        Vote = "vote",
+        /// `PreVote`: checks whether an election could succeed, without raising the term.
+        PreVote = "pre-vote",
+        /// One chunk of `InstallSnapshot`.
+        Snapshot = "snapshot",
+        /// Makes the recipient start an election immediately.
+        TransferLeader = "transfer-leader",
+    }
+    /// Returns the name used in RPC paths.
+    pub fn as_str;
 }
 
 impl RpcKind {
-    /// Returns the name used in RPC paths.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Append => "append",
-            Self::Vote => "vote",
-            Self::PreVote => "pre-vote",
-            Self::Snapshot => "snapshot",
-            Self::TransferLeader => "transfer-leader",
-        }
-    }
-
     /// Parses a name returned by [`RpcKind::as_str`].
     pub fn named(name: &str) -> Option<Self> {
         [Self::Append, Self::Vote, Self::PreVote, Self::Snapshot, Self::TransferLeader]

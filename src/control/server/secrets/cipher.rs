@@ -1,8 +1,6 @@
 //! AES-256-GCM encryption and HKDF expansion. The record's name is the associated data (AAD), so a
 //! ciphertext cannot be moved to another record. Pure: no I/O, clock or randomness.
 
-use std::fmt;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -18,11 +16,7 @@ pub(super) type NonceBytes = [u8; NONCE_LEN];
 #[derive(Clone)]
 pub(super) struct Key(pub(super) [u8; KEY_LEN]);
 
-impl fmt::Debug for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Key")
-    }
-}
+stead_sys::redacted_debug!(Key = "Key");
 
 impl Key {
     fn cipher(&self) -> LessSafeKey {

@@ -37,11 +37,7 @@ pub(super) struct LegacyRsaKeys {
     pairs: Arc<Mutex<BTreeMap<KeyId, Arc<RsaKeyPair>>>>,
 }
 
-impl fmt::Debug for LegacyRsaKeys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("LegacyRsaKeys")
-    }
-}
+stead_sys::redacted_debug!(LegacyRsaKeys = "LegacyRsaKeys");
 
 impl LegacyRsaKeys {
     fn get(&self, id: &KeyId, secret: &Prk) -> Result<Arc<RsaKeyPair>, KeyringError> {

@@ -2,7 +2,6 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use stead_sys::text::excerpt;
 
@@ -30,11 +29,7 @@ pub enum Token {
     Variable(String),
 }
 
-impl fmt::Debug for Token {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Token")
-    }
-}
+stead_sys::redacted_debug!(Token = "Token");
 
 impl Access {
     /// Parses the settings. An error never quotes the token.

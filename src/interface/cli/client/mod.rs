@@ -154,11 +154,7 @@ pub fn streamed(
 #[derive(Clone)]
 struct Secret(String);
 
-impl std::fmt::Debug for Secret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Secret")
-    }
-}
+stead_sys::redacted_debug!(Secret = "Secret");
 
 /// API client for one agent.
 #[derive(Debug, Clone)]

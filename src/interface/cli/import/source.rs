@@ -10,23 +10,18 @@ use crate::connection::{basic_auth, is_private, variable};
 use crate::exit::Failure;
 use crate::{input, output};
 
-/// The kind of a source.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    Nomad,
-    Consul,
-    Vault,
+stead_sys::text_enum! {
+    /// The kind of a source.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub(super) enum Kind {
+        Nomad = "Nomad",
+        Consul = "Consul",
+        Vault = "Vault",
+    }
+    pub(super) fn name;
 }
 
 impl Kind {
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Nomad => "Nomad",
-            Self::Consul => "Consul",
-            Self::Vault => "Vault",
-        }
-    }
-
     /// Returns the name of the source's environment variable for `setting`, such as `TOKEN`.
     pub(super) fn variable(self, setting: &str) -> String {
         match (self, setting) {

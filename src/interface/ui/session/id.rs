@@ -13,11 +13,7 @@ use crate::error::{Result, UiError};
 #[derive(Clone)]
 pub(super) struct SessionId([u8; 32]);
 
-impl std::fmt::Debug for SessionId {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("SessionId")
-    }
-}
+stead_sys::redacted_debug!(SessionId = "SessionId");
 
 fn random<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];

@@ -1,6 +1,5 @@
 //! The UI's connection to the users and sessions on the servers.
 
-use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
@@ -23,11 +22,7 @@ pub struct SessionService(Option<Arc<Handler>>);
 impl UnwindSafe for SessionService {}
 impl RefUnwindSafe for SessionService {}
 
-impl fmt::Debug for SessionService {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SessionService")
-    }
-}
+stead_sys::redacted_debug!(SessionService = "SessionService");
 
 impl SessionService {
     pub fn new(handler: impl Fn(SessionCall) -> Reply + Send + Sync + 'static) -> Self {

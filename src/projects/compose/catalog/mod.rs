@@ -102,38 +102,24 @@ pub struct Install {
     pub accept: String,
 }
 
-/// The kind of a [`Risk`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
-pub enum RiskKind {
-    HostPath,
-    DockerSocket,
-    Privilege,
-    SharedVolume,
-    SharedNetwork,
-    PublicPort,
-    PrivatePort,
-    Route,
-    NoLogin,
-    NoBackup,
-}
-
-impl RiskKind {
-    pub fn label(self) -> &'static str {
-        match self {
-            Self::HostPath => "Host path",
-            Self::DockerSocket => "Docker socket",
-            Self::Privilege => "Privilege",
-            Self::SharedVolume => "Shared volume",
-            Self::SharedNetwork => "Shared network",
-            Self::PublicPort => "Public port",
-            Self::PrivatePort => "Private port",
-            Self::Route => "Further route",
-            Self::NoLogin => "No login",
-            Self::NoBackup => "No backup",
-        }
+stead_sys::text_enum! {
+    /// The kind of a [`Risk`].
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    #[non_exhaustive]
+    pub enum RiskKind {
+        HostPath = "Host path",
+        DockerSocket = "Docker socket",
+        Privilege = "Privilege",
+        SharedVolume = "Shared volume",
+        SharedNetwork = "Shared network",
+        PublicPort = "Public port",
+        PrivatePort = "Private port",
+        Route = "Further route",
+        NoLogin = "No login",
+        NoBackup = "No backup",
     }
+    pub fn label;
 }
 
 /// Access that an entry requests beyond its own containers, volumes and domain.

@@ -13,12 +13,15 @@ use super::hcl::Value;
 use super::{Context, isolation};
 use crate::project::{Key, Project, Service, Text};
 
-/// The network of a group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mode {
-    Bridge,
-    Host,
-    None,
+stead_sys::text_enum! {
+    /// The network of a group.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub(crate) enum Mode {
+        Bridge = "bridge",
+        Host = "host",
+        None = "none",
+    }
+    pub(super) fn as_str;
 }
 
 impl Mode {
@@ -27,14 +30,6 @@ impl Mode {
             Some("host") => Self::Host,
             Some("none") => Self::None,
             _ => Self::Bridge,
-        }
-    }
-
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Self::Bridge => "bridge",
-            Self::Host => "host",
-            Self::None => "none",
         }
     }
 }

@@ -20,28 +20,19 @@ use crate::Project;
 /// from a `down` that has no files.
 pub const EXTERNAL_VOLUMES_META: &str = stead_model::project::EXTERNAL_VOLUMES_META;
 
-/// The effect of an `up` on a service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Change {
-    Create,
-    Update,
-    /// The service is unchanged, but lacks an instance.
-    Start,
-    Remove,
-    Unchanged,
-}
-
-impl Change {
-    /// Returns the word for a list of services.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Create => "create",
-            Self::Update => "update",
-            Self::Start => "start",
-            Self::Remove => "remove",
-            Self::Unchanged => "unchanged",
-        }
+stead_sys::text_enum! {
+    /// The effect of an `up` on a service.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub enum Change {
+        Create = "create",
+        Update = "update",
+        /// The service is unchanged, but lacks an instance.
+        Start = "start",
+        Remove = "remove",
+        Unchanged = "unchanged",
     }
+    /// Returns the word for a list of services.
+    pub fn as_str;
 }
 
 pub(super) fn list<'a>(object: &'a Value, key: &str) -> &'a [Value] {

@@ -65,11 +65,7 @@ struct State {
 /// A table as JSON, which contains private keys.
 struct Secret(Box<RawValue>);
 
-impl std::fmt::Debug for Secret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Table")
-    }
-}
+stead_sys::redacted_debug!(Secret = "Table");
 
 impl Proxy {
     /// Returns a handle without any I/O. `dir` is created with the first process, and `program` is
