@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_feature::Store;
-use stead_feature::catalog::pause_after;
+use stead_feature::feed::pause_after;
 use stead_model::JobKey;
 use stead_state::{JobClass, RowTable, Table, Topic};
 use stead_sys::backoff::Backoff;

@@ -6,7 +6,7 @@ pub(super) mod status;
 
 use std::collections::BTreeMap;
 
-use stead_feature::{Store, catalog, decode, fail, now, respond};
+use stead_feature::{Store, decode, fail, feed, now, respond};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_model::AllocId;
@@ -57,7 +57,7 @@ pub(super) async fn feed(
     };
     authority(store).await?;
     let tables = [Table::Jobs, Table::Services, Table::Allocs, Table::Variables];
-    catalog::serve(store, request, &tables, read).await
+    feed::serve(store, request, &tables, read).await
 }
 
 fn destinations(services: BTreeMap<ServiceId, scan::Service>) -> Vec<Destination> {
@@ -79,7 +79,7 @@ pub(super) async fn sign(
 ) -> NodeApiResult<FeatureResponse> {
     let SignRequest { alloc_id, service, csr } = decode(request.body)?;
     let id = {
-        let (state, node) = (store.0.state(), catalog::caller(&request));
+        let (state, node) = (store.0.state(), feed::caller(&request));
         let alloc = state.alloc(&alloc_id).filter(|alloc| {
             alloc.node_id == node
                 && !alloc.is_client_terminal()

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde_json::json;
 use stead_client::bridge_subnet::{ACTIVE, ASSIGNED};
-use stead_feature::catalog::{caller, serve};
+use stead_feature::feed::{caller, serve};
 use stead_feature::{Store, decode, fail, respond};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;

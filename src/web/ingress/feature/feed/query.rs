@@ -52,5 +52,5 @@ pub(crate) async fn watch(
         Some("") => (&tables[..2], Some(IDLE_PAUSE)),
         Some(_) | None => (&tables[..], None),
     };
-    stead_feature::catalog::watch(server, tables, pause, || read(server, node, query)).await
+    stead_feature::feed::watch(server, tables, pause, || read(server, node, query)).await
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use stead_feature::catalog::{Blocked, block};
+use stead_feature::feed::{Blocked, block};
 use stead_feature::{Context, NodeMethod, RpcError, ServedBy};
 use stead_http::{Body, Hop};
 use stead_model::{AllocId, NodeId};

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use stead_feature::catalog::watch;
+use stead_feature::feed::watch;
 use stead_model::sleep;
 use stead_model::{Job, JobKey};
 use stead_server::Server;

@@ -3,7 +3,7 @@
 
 use stead_client::ClientEndpoint;
 use stead_feature::api_error;
-use stead_feature::catalog::{QUERY_TIMEOUT, follow};
+use stead_feature::feed::{QUERY_TIMEOUT, follow};
 use stead_model::Index;
 use stead_server::Server;
 
