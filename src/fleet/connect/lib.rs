@@ -1,4 +1,7 @@
 //! The Connect proxy, service identities and intentions. [`feature`] runs them in the agent.
+//!
+//! The proxy outlives the agent (`stead_sys::daemon`). It has one child that keeps root, and only
+//! creates sockets in the allocations' namespaces.
 
 pub mod catalog;
 pub mod feature;

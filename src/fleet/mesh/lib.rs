@@ -8,6 +8,9 @@
 //!
 //! Both backends keep running while the agent is down. [`feature`] distributes the keys, and calls
 //! [`Tunnel`].
+//!
+//! A node announces its public key and addresses, and applies its stored feed before it starts any
+//! task.
 
 mod config;
 mod device;

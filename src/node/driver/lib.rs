@@ -17,6 +17,21 @@
 //!
 //! This crate does not pull images, create networks or volumes, restart tasks or decide when to
 //! stop them. The client does that and passes in a fully resolved [`TaskContext`].
+//!
+//! Shims are forked from `stead-spawner`, so that they share the relocated pages of the
+//! position-independent binary, and with them one random address layout. That process starts with
+//! the first task, exits with the agent, and is replaced if it dies. It also forks `fence-watchdog`
+//! (`fence.rs`), which kills an allocation with automatic failover at the deadline in
+//! `/run/stead-fence-<allocation>`.
+//!
+//! For tasks in the host's network, nftables tags new connections from outside
+//! (`src/node/network/undeclared.rs`), and a BPF program on each task's cgroup drops them
+//! (`port_filter.rs`). Both are in place before the task starts, and outlive the agent.
+//!
+//! A job's user namespace is mounted in `/run/stead/userns` while the job has an allocation on the
+//! node. Its range is between the host IDs 2^30 and 2^31, and avoids `/etc/subuid`, `/etc/subgid`,
+//! `/etc/passwd` and `/etc/group`. libcontainer builds the container as usual, on idmapped mounts,
+//! and the process enters the namespace last (`container/userns`).
 
 mod cgroup;
 mod config;
