@@ -33,7 +33,7 @@ use stead_http::feature_api::FeatureResponse;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_server::ServerError;
 use stead_sys::clock;
-use stead_sys::error::{self, Error, ErrorKind};
+use stead_sys::error::{self, ErrorKind};
 
 pub use self::caller::{Caller, Grant};
 pub use self::context::{AgentConfig, Context};

@@ -14,14 +14,12 @@ use stead_view::{Allocation, Deployment, Evaluation, WriteResult};
 
 use super::alloc::checks;
 use super::alloc_failures::{self, FailureReporter};
-use super::client::{Client, Query};
+use super::client::Client;
 use super::deployment::status as deployment;
 use super::exit::{Failure, Outcome};
 use super::job::no_change::command;
 use super::resolve::JobRef;
 use super::{format, output};
-
-const ALL_NAMESPACES: &Query<'static> = &[("namespace", "*")];
 
 fn now() -> String {
     format::time(clock::unix_nanos())

@@ -16,8 +16,6 @@ use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::reason::Refusal;
 use stead_sys::error::ErrorKind;
 
-use crate::problem;
-
 /// Sends each request as `caller`.
 #[derive(Debug)]
 pub struct CallerApi<'a> {
@@ -77,8 +75,11 @@ impl<'a> UserApi<'a> {
 
     /// Sends a request whose response is not JSON.
     pub async fn bytes<T>(&self, call: Call<T>) -> NodeApiResult<Vec<u8>> {
-        let api = CallerApi { cx: self.cx, caller: &self.caller };
-        api.exchange(call.namespace(&self.namespace).json()).await.map_err(problem::of_api)
+        let call = call.namespace(&self.namespace);
+        let (target, body) = (call.target(), Body::from(call.payload()));
+        let path = v1::without_version(&target);
+        let response = Box::pin(self.cx.call_api_as(&self.caller, call.method, path, body)).await?;
+        Ok(read(response).await?.into())
     }
 
     pub async fn send<T: DeserializeOwned>(&self, call: Call<T>) -> NodeApiResult<T> {

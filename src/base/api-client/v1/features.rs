@@ -7,7 +7,7 @@ use stead_model::vault::Grant;
 use stead_view::account::{SecondFactorKey, User, UserLink};
 use stead_view::git::{Log, Repository};
 use stead_view::reach::AppReach;
-#[expect(clippy::wildcard_imports, reason = "the table names most views")]
+#[cfg_attr(not(test), expect(clippy::wildcard_imports, reason = "the table names most views"))]
 use stead_view::*;
 
 use super::{DeletedKeys, LocalCa, WrittenSecret};

@@ -9,7 +9,7 @@ use stead_model::host_volume::{HostVolume, HostVolumeStub, TaskGroupClaim, Volum
 use stead_model::job::{JobSubmission, JobSummary};
 use stead_model::node_data::NodeData;
 use stead_model::volume_claim::VolumeClaim;
-#[expect(clippy::wildcard_imports, reason = "the table names most views")]
+#[cfg_attr(not(test), expect(clippy::wildcard_imports, reason = "the table names most views"))]
 use stead_view::*;
 
 use super::{NodeRemoval, WrittenCsiVolumes, WrittenVolume};

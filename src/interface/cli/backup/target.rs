@@ -6,10 +6,9 @@ use stead_backup::target::Target;
 use stead_view::{BackupOverview, BackupTarget};
 
 use super::secrets::{self, AccessFlags};
-use super::status;
 use crate::client::Client;
 use crate::exit::Failure;
-use crate::request::{decode, put};
+use crate::request::decode;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TargetFlag {

@@ -9,7 +9,7 @@ use stead_view::{BackupItem, BackupStatus};
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::volume::{Kind, resolve};
-use crate::{backup, format, plugin};
+use crate::{format, plugin};
 
 /// Time for which a key press waits for the agent.
 const TIMEOUT: Duration = Duration::from_secs(2);

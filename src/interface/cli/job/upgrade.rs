@@ -15,7 +15,6 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output_format::OutputFormat;
-use crate::request::decode;
 use crate::{output, resolve};
 
 const PARTIAL_EXIT_CODE: u8 = 2;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 use stead_api_client::v1;
 use stead_sys::clock;
+use stead_view::Allocation;
 use stead_view::status::{ClientStatus, Eligibility};
-use stead_view::{Allocation, Node};
 
 use super::Target;
 use crate::client::Client;

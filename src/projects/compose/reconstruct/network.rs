@@ -59,7 +59,7 @@ impl<'a> Service<'a, '_> {
         let network = self.group.networks.first()?;
         let mut all = network.reserved_ports.iter().chain(&network.dynamic_ports);
         let port = all.find(|port| port.label == label)?;
-        Some((port, other(port.to, 0).or_else(|| other(port.value, 0))?))
+        Some((port, other(port.to, 0).or_else(|| other(port.value, -1))?))
     }
 
     fn publish(&mut self, label: &str) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::tz::TimeZone;
 use stead_feature::calls::within;
 use stead_feature::{Store, fail, now};
-use stead_http::node_api::NodeApiResult;
+use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::Timestamp;
 use stead_server::gate::Gate;
 use stead_sys::clock;
@@ -232,7 +232,7 @@ async fn open(
         }
         let text = "the target already holds a repository with another key";
         let hint = "pass its recovery key with -key-file, or choose an empty target";
-        Error::conflict(text).hint(hint)
+        NodeApiError::from(Error::conflict(text).hint(hint))
     })?;
     let Repository { target, key, .. } = repository;
     (response.created, response.key) = (session.created(), key.expose().to_owned());
