@@ -66,12 +66,9 @@ impl Agent {
         health
     }
 
-    /// Like [`Self::get`], but fails on a timeout or a server error.
+    /// Like [`Self::get`], but fails on a timeout, a server error or an undecodable response.
     async fn try_get<T: DeserializeOwned>(&self, call: Call<T>) -> anyhow::Result<Option<T>> {
-        match call.read_as().send(&Socket::new(&self.socket, MAX_RESPONSE_BYTES, TIMEOUT)).await {
-            Err(SocketError::Status(..=499 | 501, _) | SocketError::Decode(_)) => Ok(None),
-            result => Ok(result?),
-        }
+        optional(call.read_as().send(&Socket::new(&self.socket, MAX_RESPONSE_BYTES, TIMEOUT)).await)
     }
 
     async fn read_routes(&self, health: &mut Health) -> anyhow::Result<()> {
@@ -143,6 +140,14 @@ impl Agent {
     }
 }
 
+/// Reads the refusal of a route as `None`.
+fn optional<T>(result: Result<Option<T>, SocketError>) -> anyhow::Result<Option<T>> {
+    match result {
+        Err(SocketError::Status(..=499 | 501, _)) => Ok(None),
+        result => Ok(result?),
+    }
+}
+
 fn held_tasks(alloc: &Alloc) -> impl Iterator<Item = (String, String)> {
     let holds = [Hold::Stopped, Hold::Removed, Hold::Paused].map(Hold::as_str);
     let held = alloc.task_states.iter().filter(move |(_, it)| holds.contains(&it.paused.as_str()));
@@ -157,4 +162,16 @@ fn has_heartbeat(agent: &AgentSelf) -> bool {
 /// Returns the device and the inode of a process's executable.
 fn binary(pid: impl std::fmt::Display) -> Option<(u64, u64)> {
     fs::metadata(format!("/proc/{pid}/exe")).ok().map(|file| (file.dev(), file.ino()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_route_reads_as_none() {
+        let status = |code| optional::<()>(Err(SocketError::Status(code, String::new()))).ok();
+        assert_eq!([404, 501, 500].map(status), [Some(None), Some(None), None]);
+        optional::<()>(Err(SocketError::Decode("expected a list".to_owned()))).unwrap_err();
+    }
 }

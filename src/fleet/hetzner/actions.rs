@@ -27,9 +27,9 @@ stead_api_client::views! { "snake_case"
 }
 
 /// Returns the IDs of the actions that a request has started.
-pub(super) fn started(response: Value) -> Vec<u64> {
-    let Actions { action, next_actions } = view(response);
-    std::iter::once(action).chain(next_actions).filter_map(|it| it.id).collect()
+pub(super) fn started(response: Value) -> Result<Vec<u64>, ApiError> {
+    let Actions { action, next_actions } = view(response)?;
+    Ok(std::iter::once(action).chain(next_actions).filter_map(|it| it.id).collect())
 }
 
 impl Api {
@@ -38,7 +38,7 @@ impl Api {
         for id in actions {
             let path = format!("actions/{id}");
             let body = self.call("read an action", Method::GET, &path, &[], None).await?;
-            let Action { status, command, error, .. } = view::<Actions>(body).action;
+            let Action { status, command, error, .. } = view::<Actions>(body)?.action;
             if status == "error" {
                 let start = format!("Hetzner's action {command} ended with");
                 return Ok(Progress::Failed(explain(&start, error, &self.token)));
@@ -58,7 +58,7 @@ impl Api {
         path: &str,
         body: Option<Value>,
     ) -> Result<(), ApiError> {
-        let actions = started(self.call(action, method, path, &[], body).await?);
+        let actions = started(self.call(action, method, path, &[], body).await?)?;
         let failed = |cause: &str| ApiError::Uncertain(format!("failed to {action}: {cause}"));
         let mut delays = POLL_BACKOFF.start();
         for _ in 0..MAX_POLLS {

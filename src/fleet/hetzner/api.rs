@@ -11,6 +11,7 @@ use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use stead_api::decode::from_value;
 use stead_api_client::{Ignored, views};
 use stead_sys::error;
 use stead_sys::http_client::{HttpClientConfig, TlsVerify};
@@ -58,9 +59,9 @@ views! { "snake_case"
     struct Field { name: String, messages: Vec<String> }
 }
 
-/// Reads a response. One of another shape gives the zero value.
-pub(super) fn view<T: DeserializeOwned + Default>(json: Value) -> T {
-    stead_api::decode::from_value(json).unwrap_or_default()
+/// Reads a successful response. The error omits the cause, which could quote a password.
+pub(super) fn view<T: DeserializeOwned>(json: Value) -> Result<T, ApiError> {
+    from_value(json).map_err(|_| ApiError::Uncertain("Hetzner returned unexpected JSON".to_owned()))
 }
 
 /// Failure of a call. The texts never contain the token.
@@ -136,7 +137,7 @@ impl Api {
             let invalid =
                 |_| ApiError::Uncertain(format!("Hetzner returned an invalid list of {kind}"));
             all.extend(Vec::<T>::deserialize(&body[kind]).map_err(invalid)?);
-            if view::<Page>(body).meta.pagination.next_page.is_none() {
+            if view::<Page>(body)?.meta.pagination.next_page.is_none() {
                 return Ok(all);
             }
         }
@@ -188,7 +189,7 @@ impl Api {
         }
         // The response holds a root password.
         let created = self.call("create the server", Method::POST, "servers", &[], Some(body));
-        Ok(actions::started(created.await?))
+        actions::started(created.await?)
     }
 
     /// Deletes a server, and waits for the result.
@@ -209,7 +210,7 @@ impl Api {
             let query = [("name", item.as_str())];
             let body = self.call(&action, Method::GET, kind, &query, None).await?;
             let missing = || ApiError::Rejected(format!("failed to {action} of the project"));
-            ids.push(view::<Resource>(body[kind][0].clone()).id.ok_or_else(missing)?);
+            ids.push(view::<Resource>(body[kind][0].clone())?.id.ok_or_else(missing)?);
         }
         Ok(ids)
     }
@@ -242,11 +243,11 @@ impl Api {
             }
             bytes.extend_from_slice(&chunk);
         }
-        let body: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        let body = if bytes.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&bytes) };
         if response.status().is_success() {
-            return Ok(body);
+            return body.map_err(|_| uncertain("the response is not JSON"));
         }
-        Err(failure(action, response.status(), body, &self.token))
+        Err(failure(action, response.status(), body.unwrap_or_default(), &self.token))
     }
 }
 
@@ -254,7 +255,8 @@ impl Api {
 pub(super) fn explain(start: &str, error: Cause, token: &str) -> String {
     let (code, message) = (&*error.code, error.message.as_deref().unwrap_or("no reason given"));
     let mut parts = vec![format!("{start} {code}: {message}")];
-    for Field { name, messages } in view::<InvalidInput>(error.details).fields {
+    let InvalidInput { fields } = from_value(error.details).unwrap_or_default();
+    for Field { name, messages } in fields {
         parts.extend(messages.iter().map(|message| format!("({name}: {message})")));
     }
     let cause = parts.join(" ").replace(token, "<redacted>");
@@ -272,7 +274,7 @@ pub(super) fn explain(start: &str, error: Cause, token: &str) -> String {
 
 /// Classifies an error response.
 pub(super) fn failure(action: &str, status: StatusCode, body: Value, token: &str) -> ApiError {
-    let Rejection { error } = view(body);
+    let Rejection { error } = from_value(body).unwrap_or_default();
     let start = format!("Hetzner responded with {}", status.as_u16());
     let text = format!("failed to {action}: {}", explain(&start, error.clone(), token));
     let is_temporary =

@@ -62,7 +62,8 @@ impl Api {
             let same = if address.is_ipv4() { v4 } else { v6 }?;
             Some((id?, v4.unwrap_or(same)))
         };
-        Ok(self.list("servers", &[]).await?.into_iter().map(view).filter_map(host).collect())
+        let hosts: Vec<Host> = view(serde_json::Value::Array(self.list("servers", &[]).await?))?;
+        Ok(hosts.into_iter().filter_map(host).collect())
     }
 
     /// Routes a floating IP to a server. If it is there already, only checks that the token can write.

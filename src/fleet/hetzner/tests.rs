@@ -1,6 +1,7 @@
 use reqwest::StatusCode;
 use serde_json::json;
 
+use super::actions::started;
 use super::api::failure;
 use super::{ApiError, pace};
 
@@ -38,4 +39,13 @@ fn requests_slow_down_near_the_rate_limit() {
         headers.insert("ratelimit-remaining", remaining.parse().unwrap());
         assert_eq!(pace::interval(status, &headers).map(|it| it.as_secs()), seconds);
     }
+}
+
+#[test]
+fn undecodable_response_is_not_an_empty_one() {
+    assert_eq!(started(json!({"action": {"id": 7, "error": null}})), Ok(vec![7]));
+    assert_eq!(started(json!(null)), Ok(Vec::new()));
+    assert!(matches!(started(json!({"action": {"id": "7"}})), Err(ApiError::Uncertain(_))));
+    let foreign = failure("list", StatusCode::FORBIDDEN, json!({"error": "denied"}), "token");
+    assert!(matches!(foreign, ApiError::Rejected(text) if text.contains("403")));
 }

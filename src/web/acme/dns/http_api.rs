@@ -28,9 +28,9 @@ stead_api_client::views! { "snake_case"
     struct Cause { message: Option<String> }
 }
 
-/// Reads a response. One of another shape gives the zero value.
-fn view<T: serde::de::DeserializeOwned + Default>(json: Value) -> T {
-    from_value(json).unwrap_or_default()
+/// Reads a successful response. The error omits the cause, which could quote the token.
+fn view<T: serde::de::DeserializeOwned>(json: Value) -> Result<T, String> {
+    from_value(json).map_err(|_| "the API returned unexpected JSON".to_owned())
 }
 
 pub(super) async fn cloudflare(
@@ -68,7 +68,8 @@ pub(super) async fn hetzner(
     let name = txt.record.strip_suffix(zone).and_then(|name| name.strip_suffix('.'));
     let mut body = json!({"records": [{"value": quoted(txt)}]});
     let set = format!("zones/{zone}/rrsets/{}/TXT", name.unwrap_or("@"));
-    let existing = api.find(&set).await?.map(|it| view::<Listing>(it).rrset.records);
+    let existing =
+        api.find(&set).await?.map(view::<Listing>).transpose()?.map(|it| it.rrset.records);
     let is_present = existing.iter().flatten().any(|it| it["value"] == quoted(txt));
     // Hetzner rejects a value that the set has, and a CA can repeat the value of a failed order.
     if is_present == (change == Change::Add) {
@@ -133,7 +134,7 @@ impl<'a> Client<'a> {
 
     /// Returns the zones, records or record sets at `path`, or `None` if the response has no list.
     pub(super) async fn list(&self, path: &str) -> Result<Option<Vec<Record>>, String> {
-        let Listing { result, rrsets, .. } = view(self.call(Method::GET, path, None).await?);
+        let Listing { result, rrsets, .. } = view(self.call(Method::GET, path, None).await?)?;
         Ok(result.or(rrsets))
     }
 
@@ -141,7 +142,7 @@ impl<'a> Client<'a> {
     pub(super) async fn hetzner_action(&self, path: &str, body: Value) -> Result<(), String> {
         let mut response = self.call(Method::POST, path, Some(body)).await?;
         for _ in 0..MAX_ACTION_POLLS {
-            let Action { id, status, error } = view::<Started>(response).action;
+            let Action { id, status, error } = view::<Started>(response)?.action;
             match status.as_str() {
                 "success" => return Ok(()),
                 "running" => tokio::time::sleep(ACTION_POLL_INTERVAL).await,
@@ -184,11 +185,13 @@ impl<'a> Client<'a> {
     }
 
     fn success(&self, status: StatusCode, body: Value) -> Result<Value, String> {
-        let Outcome { success } = view(body.clone());
-        if status.is_success() && body.is_object() && success != Some(false) {
+        if status.is_success()
+            && body.is_object()
+            && view::<Outcome>(body.clone())?.success != Some(false)
+        {
             return Ok(body);
         }
-        let Rejection { error, errors } = view(body);
+        let Rejection { error, errors } = from_value(body).unwrap_or_default();
         let message = error.message.or_else(|| errors.into_iter().next()?.message);
         Err(format!("the API responded with {status}: {}", self.message(message)))
     }
@@ -196,5 +199,17 @@ impl<'a> Client<'a> {
     /// Returns the error message in a response of either API, without the token.
     fn message(&self, message: Option<String>) -> String {
         message.unwrap_or_else(|| "no reason given".to_owned()).replace(&self.token, "<redacted>")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn undecodable_listing_is_not_an_empty_one() {
+        let count = |set| view::<Listing>(json!({"rrset": set})).map(|it| it.rrset.records.len());
+        assert_eq!(count(json!({"id": "a/TXT", "ttl": null, "records": [{"value": "a"}]})), Ok(1));
+        count(json!({"records": "a"})).unwrap_err();
     }
 }
