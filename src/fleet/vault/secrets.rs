@@ -1,7 +1,7 @@
 //! Mounts, and the queries of templates.
 
-use serde_json::json;
-use stead_model::vault::{Mount, Query, Response, clean_path};
+use serde_json::{Value, json};
+use stead_model::vault::{Mount, Query, Response, Secret, clean_path};
 
 use crate::client::view;
 use crate::{Client, Error};
@@ -41,6 +41,32 @@ impl Client {
                 Some(self.put(&api_path, &body).await?.unwrap_or_default())
             }
         };
-        Ok(Response::Secret(body.map(view).transpose()?))
+        Ok(Response::Secret(body.map(secret).transpose()?))
+    }
+}
+
+/// Reads a secret. A malformed field other than `data` reads as zero.
+fn secret(mut body: Value) -> Result<Box<Secret>, Error> {
+    let is_valid = |part| view::<Secret>(part).is_ok();
+    if let Some(Value::Object(auth)) = body.get_mut("auth") {
+        auth.retain(|key, it| is_valid(json!({ "auth": { key: it } })));
+    }
+    if let Value::Object(fields) = &mut body {
+        fields.retain(|key, it| key == "data" || is_valid(json!({ key: it })));
+    }
+    view(body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_malformed_data_rejects_a_secret() {
+        let auth = json!({"client_token": "t", "metadata": {"n": 1}});
+        let read = secret(json!({"data": {"a": 1}, "lease_duration": -1, "auth": auth})).unwrap();
+        assert_eq!((read.data.len(), read.lease_duration), (1, 0));
+        assert_eq!(read.auth.unwrap().client_token, "t");
+        secret(json!({"data": "a"})).unwrap_err();
     }
 }
