@@ -13,7 +13,7 @@ use super::identity::Identity;
 use super::ingress::IngressHooks;
 use super::journal::{self, Journal, Recovered};
 use super::metadata::Metadata;
-use super::volume::guard::KnownDisks;
+use super::volume::guard::{self, KnownDisks};
 use super::{ClientDeps, StartError, bridge_subnet, context, node};
 
 /// A client that is fingerprinted but not yet started.
@@ -37,6 +37,7 @@ impl InitializedClient {
         let journal = Journal::open(&config.state_dir.join("client.db"));
         let mut journal = journal.map_err(StartError::Journal)?;
         super::alloc::mixed::keep_shared_networks(&mut journal.2);
+        guard::adopt_copy(&journal.0, &config);
         let subnet_attributes = bridge_subnet::restore(&mut config, &journal.2);
         let mut found = fingerprint::detect_with_late_volumes(&config, &KnownDisks::of(&journal.0));
         found.attributes.extend(subnet_attributes);

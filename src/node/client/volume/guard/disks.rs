@@ -84,6 +84,17 @@ impl Absence {
         Some(format!("{file_system} is not the disk that had the data (ID {now}, not {before})"))
     }
 
+    /// Returns the disk that is mounted instead, unless one of the `data` paths on it is missing or
+    /// an empty directory. Blocks.
+    fn complete_copy(&self, table: &FileSystems, data: &[PathBuf]) -> Option<&Disk> {
+        let mut paths = data.iter().map(|it| resolve(it));
+        let is_lost = |path: PathBuf| {
+            table.holding(&path).mount_point == self.point()
+                && fs::read_dir(&path).map_or_else(|_| !path.exists(), |mut it| it.next().is_none())
+        };
+        self.other.as_ref().filter(|_| !paths.any(is_lost))
+    }
+
     fn marker(&self) -> PathBuf {
         self.disk.point().join(if self.other.is_some() { REPLACE_FILE } else { ACCEPT_FILE })
     }
@@ -270,7 +281,22 @@ pub(super) async fn record(journal: &Journal, paths: Vec<PathBuf>, nested: bool)
     add(journal, inspect(move || needed(&paths, nested)).await).await;
 }
 
-/// Only the operator replaces a recorded ID.
+/// Replaces the record of the disk that holds `state_dir`, if that disk has another ID and all of
+/// its `data`. The record itself has then been copied from the former disk. Blocks.
+pub(super) fn adopt_copy(journal: &Journal, state_dir: &Path, data: &[PathBuf]) {
+    let Ok(table) = FileSystems::read() else { return };
+    let point = table.holding(&resolve(state_dir)).mount_point.to_string_lossy().into_owned();
+    let absence = journal.record::<Disk>(KIND, &point).and_then(|it| it.absence(&table));
+    // A restore or the operator's marker settles the record by itself.
+    if let Some(absence) = absence.filter(|it| it.disk.waived_by.is_none() && !it.marker().exists())
+        && let Some(copy) = absence.complete_copy(&table, data)
+    {
+        tracing::info!(point, "accepted the disk to which the node's data was copied");
+        drop(journal.note_record(KIND, &point, copy));
+    }
+}
+
+/// Never replaces a recorded ID.
 pub(super) async fn add(journal: &Journal, found: Vec<Disk>) {
     let known = KnownDisks::of(journal).recorded;
     let is_settled = |new: &Disk| {
@@ -309,6 +335,27 @@ mod tests {
             let needed = [true, false].map(|nested| needs(Path::new("/mnt/a"), &disk, nested));
             assert_eq!(needed, expected, "{disk}");
         }
+    }
+
+    #[test]
+    fn a_copy_needs_a_mounted_disk_with_all_its_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let top = dir.path().canonicalize().unwrap();
+        let point = top.to_str().unwrap();
+        fs::create_dir_all(top.join("app/empty")).unwrap();
+        fs::write(top.join("file"), "").unwrap();
+        let is_copy = |mounts: &str, names: &[&str]| {
+            let table = FileSystems::parse(mounts.as_bytes());
+            let old =
+                Disk { file_system: disk(point, "ext4"), id: Some("1".into()), waived_by: None };
+            let data: Vec<_> = names.iter().map(|name| top.join(name)).collect();
+            old.absence(&table).unwrap().complete_copy(&table, &data).is_some()
+        };
+        let mounted = format!("2 1 0:9 / {point} rw - zfs tank rw");
+        assert!(is_copy(&mounted, &["app", "file", "/on/another/disk"]));
+        assert!(!is_copy(&mounted, &["app", "app/empty"]));
+        assert!(!is_copy(&mounted, &["app", "missing"]));
+        assert!(!is_copy("", &["app"]));
     }
 
     #[test]

@@ -23,6 +23,7 @@ use stead_sys::tasks::blocking;
 
 use super::access::StartPermit;
 use crate::ClientEndpoint;
+use crate::config::ClientConfig;
 use crate::context::ClientContext;
 use crate::journal::Journal;
 use crate::task::event::TaskEventKind;
@@ -177,6 +178,16 @@ pub fn note_restored(state_dir: &Path, paths: &[PathBuf]) -> std::io::Result<()>
     let disks = serde_json::to_vec(&disks::needed(paths, true)?)?;
     std::fs::create_dir_all(state_dir)?;
     stead_sys::fs::write_atomic(&state_dir.join(RESTORED_FILE), &disks, 0o600)
+}
+
+/// Accepts the disk to which the node's state was copied together with its tasks' data. Blocks.
+pub(crate) fn adopt_copy(journal: &Journal, config: &ClientConfig) {
+    let volumes = &config.dynamic_volumes.dir;
+    let mut data: Vec<_> = paths::all(journal).filter(|it| !it.starts_with(volumes)).collect();
+    data.extend(config.host_volumes.values().map(|it| it.path.clone()));
+    // Volumes in the data directory were copied with it, and may be empty or deleted.
+    data.extend((volumes.parent() != config.state_dir.parent()).then(|| volumes.clone()));
+    disks::adopt_copy(journal, &config.state_dir, &data);
 }
 
 /// Records the disks that can have data before a task starts: those of [`note_restored`], and that of

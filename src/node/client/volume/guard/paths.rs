@@ -44,6 +44,11 @@ pub(super) fn is_first_start(journal: &Journal, task_ref: TaskRef<'_>) -> bool {
     record.is_none_or(|it| it.alloc_created != task_ref.alloc.create_index)
 }
 
+/// Returns the paths of all tasks.
+pub(super) fn all(journal: &Journal) -> impl Iterator<Item = PathBuf> {
+    journal.records::<Record>(KIND).into_values().flat_map(|record| record.paths.into_keys())
+}
+
 fn boot_id() -> std::io::Result<String> {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
 }
