@@ -192,25 +192,6 @@ pub struct Tsig {
     pub secret: Secret,
 }
 
-impl Tsig {
-    /// The notation of `nsupdate -y`. This type and [`TsigAlgorithm`] are released, and cannot grow.
-    const SHA1_PREFIX: &str = "hmac-sha1:";
-
-    /// Selects `hmac-sha1` in place of `algorithm`.
-    #[must_use]
-    pub fn with_sha1(mut self) -> Self {
-        if self.sha1_key_name().is_none() {
-            self.key_name.insert_str(0, Self::SHA1_PREFIX);
-        }
-        self
-    }
-
-    /// Returns the name of the key if it uses `hmac-sha1`.
-    pub fn sha1_key_name(&self) -> Option<&str> {
-        self.key_name.strip_prefix(Self::SHA1_PREFIX)
-    }
-}
-
 /// The hash function of a TSIG key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TsigAlgorithm {
