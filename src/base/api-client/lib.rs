@@ -160,17 +160,19 @@ macro_rules! routes {
 
 /// Defines the parts of responses that a crate reads, for `stead_api::decode`. The first token is
 /// the case of the keys, and `as` gives a field another key. Responses may hold secrets, so the
-/// structs lack `Debug`.
+/// structs lack `Debug`. The long form also takes their visibility and a trait to derive.
 #[macro_export]
 macro_rules! views {
-    ($case:tt $($(#[$meta:meta])* struct $name:ident {
+    ($case:literal $($structs:tt)*) => { $crate::views! { pub(crate), Clone, $case $($structs)* } };
+    ($vis:vis, $derive:ident, $case:tt $($(#[$meta:meta])* struct $name:ident {
         $($(#[$inner:meta])* $field:ident $(as $key:tt)?: $type:ty),* $(,)?
     })*) => {$(
-        #[derive(Clone, Default, serde::Deserialize)]
+        #[derive($derive, Default, serde::Deserialize)]
         #[serde(default, rename_all = $case)]
         $(#[$meta])*
-        pub(crate) struct $name {
-            $($(#[$inner])* $(#[serde(rename = $key)])? pub(crate) $field: $type),*
+        #[non_exhaustive]
+        $vis struct $name {
+            $($(#[$inner])* $(#[serde(rename = $key)])? $vis $field: $type),*
         }
     )*};
 }

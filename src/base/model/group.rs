@@ -138,3 +138,11 @@ pub struct ScalingPolicy {
     /// Raft index of the last change.
     pub modify_index: Index,
 }
+
+impl ScalingPolicy {
+    /// Returns the namespace and the ID of the target's job. Both are empty before registration.
+    pub fn job(&self) -> (&str, &str) {
+        let part = |key: &str| self.target.get(key).map_or("", String::as_str);
+        (part("Namespace"), part("Job"))
+    }
+}

@@ -73,7 +73,7 @@ pub const MAX_VOLUMES_PER_NODE: usize = 1024;
 
 /// Start of the error with status 409 that `DELETE /v1/volume/host/<id>?if_empty=true` returns for
 /// a volume with data. Without the parameter the volume is deleted, as in Nomad.
-pub const HOLDS_DATA: &str = "volume holds data";
+pub const HOLDS_DATA: &str = crate::reason::Symptom::VolumeHoldsData.text();
 
 /// A dynamic host volume. The API adds `Allocations` when it returns one that is in use.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -114,4 +114,4 @@ pub struct Trashed {
 
 /// Start of the error with status 409 that `DELETE /v1/volume/host/<id>?if_unused=true` returns for
 /// a volume that the definition of a job mounts.
-pub const MOUNTED_BY: &str = "volume is in use by";
+pub const MOUNTED_BY: &str = crate::reason::Symptom::VolumeMounted.text();

@@ -5,21 +5,13 @@
 use std::collections::BTreeSet;
 
 use stead_model::notice;
-use stead_model::reason::EventReason;
 
 use super::status::TaskStatus;
 use super::{Allocation, TaskEvent};
 
-/// Extracts the path of the variable that a task is blocked on from an event message.
+/// See [`stead_model::reason::missing_variable`].
 pub fn missing_variable(description: &str) -> Option<&str> {
-    if let Some(EventReason::Missing(missing)) = EventReason::of(description)
-        && let Some(key) = missing.strip_prefix("variable ")
-    {
-        // A `secret` block names the namespace first.
-        return key.split_once('/').map(|(_, path)| path);
-    }
-    let (_, rest) = description.split_once("nomad.var.block(")?;
-    rest.split_once('@').map(|(path, _)| path)
+    stead_model::reason::missing_variable(description)
 }
 
 /// Returns the cause if the task did not get its image, and so has no output.

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use stead_model::group::ScalingPolicy;
 use stead_model::job::{JobSubmission, JobSummary};
 use stead_model::usage::NodeUsage;
 use stead_model::{
@@ -309,6 +310,11 @@ impl State {
             .range(NodeId::from(prefix)..)
             .take_while(move |(id, _)| id.as_str().starts_with(prefix))
             .map(|(_, node)| node)
+    }
+
+    /// Returns the scaling policy with this ID.
+    pub fn scaling_policy(&self, id: &str) -> Option<ScalingPolicy> {
+        serde::Deserialize::deserialize(&self.row(RowTable::ScalingPolicies, id)?.value).ok()
     }
 
     /// Returns a row of a plain JSON table.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use reqwest::{Client, StatusCode};
 use serde_json::Value;
+use stead_api::decode::{from_slice, from_value};
 use stead_config::autoscaler::PrometheusConfig;
 use stead_model::{Nanos, Timestamp};
 use stead_sys::error;
@@ -13,6 +14,14 @@ use tokio::sync::OnceCell;
 use url::Url;
 
 use crate::policy::PrometheusQuery;
+
+stead_api_client::views! { "camelCase"
+    struct Response { error: Option<String>, data: Data }
+    /// The shape of `result` depends on its type.
+    struct Data { result_type: String, result: Option<Vec<Value>> }
+    /// A point is the array of a time and a number in a string.
+    struct Series { value: Value, values: Vec<Value> }
+}
 
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 const MAX_ERROR_CHARS: usize = 300;
@@ -92,22 +101,22 @@ impl Prometheus {
 
 /// Decodes a response.
 pub(crate) fn values(status: StatusCode, body: &[u8]) -> Result<Vec<f64>, String> {
-    let response: Value = serde_json::from_slice(body).unwrap_or_default();
-    if let Some(error) = response["error"].as_str() {
+    let Response { error, data } = from_slice(body).unwrap_or_default();
+    if let Some(error) = error {
         let error: String = error.chars().take(MAX_ERROR_CHARS).collect();
         return Err(format!("Prometheus rejected the query: {}", escape_controls(&error, &[])));
     }
-    let (kind, result) = (&response["data"]["resultType"], &response["data"]["result"]);
-    let points = match (kind.as_str(), result.as_array().map(Vec::as_slice)) {
-        (Some("scalar"), _) => std::slice::from_ref(result),
-        (Some("vector"), Some([only])) => std::slice::from_ref(&only["value"]),
-        (Some("matrix"), Some([only])) => only["values"].as_array().map_or(&[][..], Vec::as_slice),
-        (Some("vector" | "matrix"), Some([])) => {
+    let series = |json: &Value| from_value::<Series>(json.clone()).unwrap_or_default();
+    let points = match (data.result_type.as_str(), data.result.as_deref()) {
+        ("scalar", point) => vec![Value::from(point)],
+        ("vector", Some([only])) => vec![series(only).value],
+        ("matrix", Some([only])) => series(only).values,
+        ("vector" | "matrix", Some([])) => {
             return Err("the query returned no series; hint: check its labels, or append \
                 `or vector(0)`"
                 .to_owned());
         }
-        (Some("vector" | "matrix"), Some(several)) => {
+        ("vector" | "matrix", Some(several)) => {
             let count = several.len();
             return Err(format!(
                 "the query returned {count} series; hint: aggregate it with `sum`"

@@ -4,19 +4,18 @@ use serde_json::Value;
 use stead_model::device::attribute_text;
 use stead_model::node::NodeDevice;
 use stead_model::resources::AllocatedDevice;
-use stead_view::devices::{stat_text, stats_of};
+use stead_view::devices::Stat;
 
 use super::format::or_none;
 use super::output::{pairs, row, table};
 
-fn stat(value: &Value) -> String {
-    stat_text(value).unwrap_or_else(|| or_none(""))
+fn stat(value: &Stat) -> String {
+    value.text().unwrap_or_else(|| or_none(""))
 }
 
 /// Returns the name and value of each of an instance's statistics.
-fn stat_rows(stats: &Value) -> Vec<(&str, String)> {
-    let attributes = stats["Stats"]["Attributes"].as_object().into_iter().flatten();
-    attributes.map(|(name, value)| (name.as_str(), stat(value))).collect()
+fn stat_rows(named: Vec<(&str, Stat)>) -> Vec<(&str, String)> {
+    named.into_iter().map(|(name, value)| (name, stat(&value))).collect()
 }
 
 /// Prepends a title to `name = value` lines, unless there are none.
@@ -37,10 +36,10 @@ pub(super) fn of_node(groups: &[NodeDevice], stats: &Value, detailed: bool) -> O
             .collect();
         sections.extend(section(&format!("Device Attributes of {name}"), &attributes));
         for one in group.parsed_instances() {
-            let used = stats_of(stats, &one.id);
+            let (summary, used) = Stat::of_instance(stats, &one.id);
             let mode = if one.shared { "shared" } else { "exclusive" };
             let health = if one.healthy { "healthy" } else { one.health_description.as_str() };
-            rows.push(row([&name, &one.id, mode, &stat(&used["Summary"]), health]));
+            rows.push(row([&name, &one.id, mode, &stat(&summary), health]));
             sections.extend(section(&format!("Device Stats of {}", one.id), &stat_rows(used)));
         }
     }
@@ -56,8 +55,8 @@ pub(super) fn of_task(groups: &[AllocatedDevice], stats: &Value, detailed: bool)
     let mut sections = Vec::new();
     for AllocatedDevice { vendor, kind, name, device_ids } in groups {
         for id in device_ids {
-            let used = stats_of(stats, id);
-            rows.push(row([&format!("{vendor}/{kind}/{name}"), id, &stat(&used["Summary"])]));
+            let (summary, used) = Stat::of_instance(stats, id);
+            rows.push(row([&format!("{vendor}/{kind}/{name}"), id, &stat(&summary)]));
             sections.extend(section(&format!("Device Stats of {id}"), &stat_rows(used)));
         }
     }

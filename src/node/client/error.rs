@@ -9,7 +9,7 @@ use stead_sys::node_api_error::NodeApiError;
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The allocation is not on this node.
-    #[error("Unknown allocation \"{0}\"")]
+    #[error("{cause}\"{0}\"", cause = stead_model::reason::Symptom::UnknownAlloc.text())]
     UnknownAlloc(String),
     /// The allocation has no such task.
     #[error("Could not find task runner for task: {0}")]

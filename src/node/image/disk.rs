@@ -438,3 +438,13 @@ pub(crate) fn parse_record(id: Option<Digest>, json: &[u8]) -> io::Result<(Recor
 fn current_boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
 }
+
+/// Returns the names of the images that came from archives. Works while the store is open. Blocks.
+pub fn loaded_images(store: &Path) -> Vec<String> {
+    let is_loaded = |target: &Target| {
+        let file = store.join(format!("images/{}.json", target.image.hex()));
+        target.reported.is_none() && read_json::<ImageFile>(&file).is_ok_and(|it| it.loaded)
+    };
+    let names = read_json::<NamesFile>(&store.join("names.json")).map(|it| it.names);
+    names.into_iter().flatten().filter(|it| is_loaded(&it.1)).map(|it| it.0).collect()
+}

@@ -58,6 +58,7 @@ pub use copy::Incoming;
 pub use credentials::{Auth, CredentialsError, Login, find_login, lookup as docker_login};
 pub use details::{Details, Healthcheck};
 pub use digest::{Digest, DigestError};
+pub use disk::loaded_images;
 pub use error::ImageError;
 pub use layers::LayerError;
 pub use manifest::{Platform, PlatformError};

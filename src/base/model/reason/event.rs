@@ -40,6 +40,18 @@ impl fmt::Display for EventReason<'_> {
     }
 }
 
+/// Extracts the path of the variable that a task is blocked on from an event message.
+pub fn missing_variable(description: &str) -> Option<&str> {
+    if let Some(EventReason::Missing(missing)) = EventReason::of(description)
+        && let Some(key) = missing.strip_prefix("variable ")
+    {
+        // A `secret` block names the namespace first.
+        return key.split_once('/').map(|(_, path)| path);
+    }
+    let (_, rest) = description.split_once("nomad.var.block(")?;
+    rest.split_once('@').map(|(path, _)| path)
+}
+
 /// The consequence of a warning about a submitted job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

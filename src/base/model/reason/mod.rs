@@ -10,9 +10,9 @@ mod placement;
 mod refusal;
 
 pub use deployment::{DeploymentCause, DeploymentReason, Rollback};
-pub use event::{EventReason, WarningKind};
+pub use event::{EventReason, WarningKind, missing_variable};
 pub use placement::{Exhausted, Exhaustion, Filter, FilterKind};
-pub use refusal::{FileRefusal, NodeRemoved, Refusal, UnknownRpc};
+pub use refusal::{FileRefusal, NodeRemoved, Refusal, Symptom, UnknownRpc};
 
 /// Part of the explanation of an update's rollback that has not restored all volumes.
 pub const SHARED_OMITTED: &str = "but not the volumes that other jobs use";

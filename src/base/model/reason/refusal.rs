@@ -103,6 +103,46 @@ impl FileRefusal {
     }
 }
 
+stead_sys::text_enum! {
+    /// A cause that can be anywhere in the text of an error, also beside a [`Refusal`].
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub enum Symptom {
+        /// The agent lacks the route.
+        UnknownRoute = "resource not found",
+        /// The node lacks the allocation, whose quoted ID follows.
+        UnknownAlloc = "Unknown allocation ",
+        /// The task has no process.
+        NotRunning = "not running",
+        /// The connection to an image's registry failed.
+        RegistryUnreachable = "is not reachable",
+        /// The rules of an ACL policy are invalid. The diagnostic follows.
+        InvalidRules = "failed to parse rules: ",
+        /// A backup target has no free space.
+        TargetFull = "the target is full",
+        /// The path or the disk of a backup's item is missing.
+        DiskMissing = "hint: mount its disk",
+        /// Stopped jobs mount the volume. Their names follow.
+        VolumeMounted = "volume is in use by",
+        /// The volume is not empty. Its size follows.
+        VolumeHoldsData = "volume holds data",
+    }
+    /// Returns the identifying phrase.
+    pub fn text;
+}
+
+impl Symptom {
+    /// Whether the text of an error reports this cause.
+    pub fn is_in(self, message: &str) -> bool {
+        message.contains(self.text())
+    }
+
+    /// Returns the rest of a text that starts with this cause.
+    pub fn details(self, message: &str) -> Option<&str> {
+        message.strip_prefix(self.text())
+    }
+}
+
 /// The refusal of the node with this ID, which an operator has removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeRemoved<'a>(pub &'a str);

@@ -9,11 +9,10 @@ use Capability::{AllocExec, AllocNodeExec, DeregisterJob, ListJobs, PurgeJob, Re
 use NamespaceSource::{Alloc, Deployment, Eval, Job, Request, ScalingPolicy, Volume};
 use axum::body::Bytes;
 use axum::http::Method;
-use serde::Deserialize;
 use stead_model::acl::rules::{NodePoolCapability, OperatorCapability, VariableCapability};
 use stead_model::acl::{Acl, Capability, Denied, Level, Permission};
 use stead_model::consul;
-use stead_state::{RowTable, State};
+use stead_state::State;
 
 use crate::body;
 use crate::principal::RowFilter;
@@ -191,33 +190,15 @@ fn check_exec(
     acl.check(Permission::In(&namespace, &[AllocNodeExec]))
 }
 
-/// The `Name` field of a request body.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct NameField {
-    name: String,
-}
-
-/// The namespace fields of a request body that contains a job.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct JobRequestFields {
-    namespace: Option<String>,
-    job: Option<NamespaceField>,
-}
-
-/// A request body that contains a host volume.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct VolumeRequestFields {
-    volume: Option<NamespaceField>,
-}
-
-/// The namespace field of a job or volume.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct NamespaceField {
-    namespace: Option<String>,
+stead_api_client::views! { "PascalCase"
+    /// The `Name` field of a request body.
+    struct NameField { name: String }
+    /// The namespace fields of a request body that contains a job.
+    struct JobRequestFields { namespace: Option<String>, job: Option<NamespaceField> }
+    /// A request body that contains a host volume.
+    struct VolumeRequestFields { volume: Option<NamespaceField> }
+    /// The namespace field of a job or volume.
+    struct NamespaceField { namespace: Option<String> }
 }
 
 /// Returns the namespace of the request's target. Falls back to the query parameter if the target
@@ -239,9 +220,7 @@ fn namespace(
         Alloc => state.alloc(&name.into()).map(|alloc| alloc.namespace.clone()),
         Eval => state.eval(&name.into()).map(|eval| eval.namespace.clone()),
         Deployment => state.deployment(&name.into()).map(|found| found.namespace.clone()),
-        ScalingPolicy => state
-            .row(RowTable::ScalingPolicies, name)
-            .and_then(|policy| policy.value["Target"]["Namespace"].as_str().map(str::to_owned)),
+        ScalingPolicy => state.scaling_policy(name).map(|policy| policy.job().0.to_owned()),
     };
     found.unwrap_or_else(|| request.query.namespace().to_owned())
 }

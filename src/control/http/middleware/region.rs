@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, Method, Request, StatusCode, Uri, header};
-use serde::Deserialize;
 use stead_model::acl::Denied;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
@@ -29,16 +28,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Size limit of a server's reason for not serving a request.
 const MAX_REJECTION_BYTES: usize = 64 * 1024;
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct JobRequest {
-    job: JobRegion,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct JobRegion {
-    region: String,
+stead_api_client::views! { "PascalCase"
+    struct JobRequest { job: JobRegion }
+    struct JobRegion { region: String }
 }
 
 /// Returns the other region that the job in a request names. As in Nomad, `?region` takes

@@ -12,7 +12,6 @@
 
 use axum::body::Bytes;
 use axum::http::{HeaderName, HeaderValue, Method, Request};
-use serde::Deserialize;
 use stead_sys::error::ErrorKind;
 
 use super::permissions::RouteAuth;
@@ -27,14 +26,9 @@ use crate::response::HandlerResult;
 /// Marks a write that a region has passed to its authoritative region.
 const PASSED_ON: HeaderName = HeaderName::from_static("x-stead-authoritative");
 
-/// The fields of a request's body that identify its object.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct Fields {
-    name: String,
-    #[serde(rename = "ID")]
-    id: String,
-    global: bool,
+stead_api_client::views! { "PascalCase"
+    /// The fields of a request's body that identify its object.
+    struct Fields { name: String, id as "ID": String, global: bool }
 }
 
 /// A write that this region must not perform itself.

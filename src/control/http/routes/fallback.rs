@@ -5,6 +5,7 @@
 //! resources tolerate a trailing slash or a slash in an ID. The first matching row applies.
 
 use axum::http::Method;
+use stead_model::reason::Symptom;
 
 use super::call::Call;
 use super::pattern::{self, Params};
@@ -171,7 +172,7 @@ fn unmatched(call: Call<'_>) -> HandlerResult {
 }
 
 fn unknown_resource(call: Call<'_>) -> HandlerResult {
-    call.invalid_method_or(HttpError::not_found("resource not found"))
+    call.invalid_method_or(HttpError::not_found(Symptom::UnknownRoute.text()))
 }
 
 /// Responds to `client/fs/<action>` with an unknown action, a wrong method or a malformed ID.

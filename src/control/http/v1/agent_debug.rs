@@ -10,7 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use serde_json::{Value, json};
+use serde_json::json;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::blocking;
 
@@ -23,6 +23,12 @@ use crate::middleware::permissions::RouteAuth;
 use crate::node_api::NodeApiResult;
 use crate::query::Query;
 use crate::response::{self, HandlerResult};
+
+stead_api_client::views! { "PascalCase"
+    struct Members { server_name: String, members: Vec<Member> }
+    struct Member { name: String, tags: Tags }
+    struct Tags { id: String }
+}
 
 const DEFAULT_LOGS_SINCE: Duration = Duration::from_hours(72);
 
@@ -46,15 +52,15 @@ async fn other_server(
     if cx.server.is_none() {
         return forward::forward_if_remote(cx, request, &RequestTarget::StaleState, auth).await;
     }
-    let members = cx.facts.members();
+    let list: Members = stead_api::decode::from_value(cx.facts.members()).unwrap_or_default();
     let region = format!(".{}", cx.facts.region());
-    let name_of = |member: &Value| {
-        let name = member["Name"].as_str()?.strip_suffix(&region)?;
-        (name == id || member["Name"] == id || member["Tags"]["id"] == id).then(|| name.to_owned())
+    let name_of = |member: &Member| {
+        let name = member.name.strip_suffix(&region)?;
+        (name == id || member.name == id || member.tags.id == id).then(|| name.to_owned())
     };
-    let name = members["Members"].as_array().into_iter().flatten().find_map(name_of);
+    let name = list.members.iter().find_map(name_of);
     let name = name.ok_or_else(|| HttpError::not_found(format!("unknown server {id}")))?;
-    if members["ServerName"] == name {
+    if list.server_name == name {
         return Ok(None);
     }
     let state = cx.state()?;

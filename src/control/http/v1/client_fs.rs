@@ -7,11 +7,11 @@ use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_api::FAILED;
 use stead_api::decode::from_value;
 use stead_model::AllocId;
+use stead_model::reason::Symptom;
 use stead_sys::error::ErrorKind;
 
 use super::client::{alloc_id, node_error};
@@ -77,7 +77,7 @@ async fn open(
 /// Adds the reason if the node lacks an allocation that the servers have assigned to it.
 fn explain_missing(cx: &Context, id: &AllocId, error: NodeApiError) -> NodeApiError {
     const HINT: &str = "hint: raise `client.gc_max_allocs` to keep the files of more allocations";
-    if error.text != format!("Unknown allocation \"{id}\"") {
+    if Symptom::UnknownAlloc.details(&error.text) != Some(&format!("\"{id}\"")) {
         return error;
     }
     // An agent without a server does not know the allocation's status.
@@ -283,10 +283,7 @@ fn encode_frames(file_chunk: &FileChunk, mut times: &[i64]) -> Vec<u8> {
     out
 }
 
-/// An entry of a directory listing.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct ListedFile {
-    name: String,
-    size: u64,
+stead_api_client::views! { "PascalCase"
+    /// An entry of a directory listing.
+    struct ListedFile { name: String, size: u64 }
 }

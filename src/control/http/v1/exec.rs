@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::stream::SplitSink;
 use futures::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};
+use stead_api::decode::from_slice;
 use stead_model::AllocId;
 use stead_sys::error::ErrorKind;
 use tokio::sync::mpsc;
@@ -151,11 +152,11 @@ async fn authorize_handshake(
             return Err(close_frame(CLOSE_POLICY_VIOLATION, "failed to read handshake"));
         }
     };
-    let hello: Value = serde_json::from_str(&message).unwrap_or_default();
-    if hello["version"] != 1 {
+    let hello: Handshake = from_slice(message.as_bytes()).unwrap_or_default();
+    if hello.version != 1 {
         return Err(close_frame(CLOSE_POLICY_VIOLATION, "unexpected handshake value"));
     }
-    let token = hello["auth_token"].as_str().unwrap_or_default();
+    let token = hello.auth_token.as_str();
     let authorized = auth::authorize_deferred(cx, head, token, route).await;
     Box::pin(crate::audit::deferred(cx, head, token, route, authorized.is_ok())).await;
     authorized
@@ -326,6 +327,13 @@ fn frame(stream: &str, data: &Bytes) -> Value {
     json!({ stream: { "data": STANDARD.encode(data) } })
 }
 
+stead_api_client::views! { "snake_case"
+    struct Handshake { version: u64, auth_token: String }
+    struct InputFrame { stdin: Stdin, tty_size: TtySize }
+    struct Stdin { data: Option<String>, close: bool }
+    struct TtySize { width: Option<i64>, height: Option<i64> }
+}
+
 type Peer<'a> = SplitSink<&'a mut WebSocket, Message>;
 
 async fn send(peer: &mut Peer<'_>, frame: Value) -> Result<(), axum::Error> {
@@ -334,17 +342,16 @@ async fn send(peer: &mut Peer<'_>, frame: Value) -> Result<(), axum::Error> {
 
 /// Passes one frame from the peer to the command. An empty object is a heartbeat.
 async fn forward_input(command: &mpsc::Sender<ExecInput>, text: &str) {
-    let Ok(frame) = serde_json::from_str::<Value>(text) else { return };
+    let Ok(InputFrame { stdin, tty_size }) = from_slice(text.as_bytes()) else { return };
     let mut inputs = Vec::new();
-    if let Some(data) = frame["stdin"]["data"].as_str().and_then(|data| STANDARD.decode(data).ok())
-    {
+    if let Some(data) = stdin.data.and_then(|data| STANDARD.decode(data).ok()) {
         inputs.push(ExecInput::Stdin(Bytes::from(data)));
     }
-    if frame["stdin"]["close"] == true {
+    if stdin.close {
         inputs.push(ExecInput::Close);
     }
-    let size = |field: &str| frame["tty_size"][field].as_u64().and_then(|n| u16::try_from(n).ok());
-    if let (Some(width), Some(height)) = (size("width"), size("height")) {
+    let size = |cells: Option<i64>| u16::try_from(cells?).ok();
+    if let (Some(width), Some(height)) = (size(tty_size.width), size(tty_size.height)) {
         inputs.push(ExecInput::Resize { width, height });
     }
     for input in inputs {

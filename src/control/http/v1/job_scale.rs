@@ -189,18 +189,18 @@ pub(crate) async fn policies(cx: &Context, query: &Query) -> HandlerResult {
     let (job, kind) = (query.text("job").to_owned(), query.text("type").to_owned());
     blocking_query::rows(cx, query, &[Topic::Table(Table::ScalingPolicies)], |state| {
         let rows = state.rows(RowTable::ScalingPolicies).filter_map(|(id, row)| {
-            let policy = &row.value;
-            let target = |field: &str| policy["Target"][field].as_str().unwrap_or_default();
-            let is_match = query.includes_namespace(target("Namespace"))
+            let policy = state.scaling_policy(id)?;
+            let (namespace, job_id) = policy.job();
+            let is_match = query.includes_namespace(namespace)
                 && id.starts_with(query.text("prefix"))
-                && (job.is_empty() || target("Job") == job)
-                && (kind.is_empty() || policy["Type"] == kind.as_str());
+                && (job.is_empty() || job_id == job)
+                && (kind.is_empty() || policy.kind == kind);
             is_match.then(|| {
                 let stub = json!({
                     "ID": &**id,
-                    "Enabled": policy["Enabled"],
-                    "Type": policy["Type"],
-                    "Target": policy["Target"],
+                    "Enabled": policy.enabled,
+                    "Type": policy.kind,
+                    "Target": policy.target,
                     "CreateIndex": row.create_index,
                     "ModifyIndex": row.modify_index,
                 });

@@ -208,10 +208,8 @@ fn find(state: &State, query: &Query, context: &str, prefix: &str) -> Vec<String
         }
         "scaling_policy" => state
             .rows(RowTable::ScalingPolicies)
-            .filter(|(id, row)| {
-                let namespace = row.value["Target"]["Namespace"].as_str().unwrap_or_default();
-                id.starts_with(prefix) && is_included(namespace)
-            })
+            .filter(|(id, _)| id.starts_with(prefix))
+            .filter(|(id, _)| state.scaling_policy(id).is_some_and(|it| is_included(it.job().0)))
             .map(|(id, _)| id.to_string())
             .take(MAX_MATCHES + 1)
             .collect(),

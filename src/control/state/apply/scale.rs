@@ -137,8 +137,7 @@ pub(super) fn remove(tx: &mut Transaction<'_>, job: &Job) {
 /// Returns the IDs of the stored policy rows of this job version.
 fn policy_ids(tx: &Transaction<'_>, job: &Job) -> Vec<Arc<str>> {
     let is_own = |id: &String| {
-        let target = tx.state.row(RowTable::ScalingPolicies, id).map(|row| &row.value["Target"]);
-        target.is_some_and(|target| target["Job"] == job.id && target["Namespace"] == job.namespace)
+        tx.state.scaling_policy(id).is_some_and(|it| it.job() == (&*job.namespace, &*job.id))
     };
     policies(job).into_keys().filter(is_own).map(Arc::from).collect()
 }

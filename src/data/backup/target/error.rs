@@ -5,12 +5,7 @@ use serde::{Deserialize, Serialize};
 use stead_sys::error::ErrorKind;
 
 /// The message of [`Failure::Full`].
-pub(super) const FULL: &str = "the target is full";
-
-/// Returns whether an error, which nodes report only as text, was caused by a full target.
-pub(crate) fn reports_full(text: &str) -> bool {
-    text.contains(FULL)
-}
+pub(super) const FULL: &str = stead_model::reason::Symptom::TargetFull.text();
 
 /// Class of a [`TargetError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

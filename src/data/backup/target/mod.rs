@@ -27,7 +27,6 @@ pub use backend::Backend;
 use backend::Store;
 pub(crate) use disk::await_disk;
 pub use disk::unmounted_disk;
-pub(crate) use error::reports_full;
 pub use error::{Failure, TargetError};
 use location::Location;
 use serde::{Deserialize, Serialize};

@@ -21,7 +21,7 @@ use crate::options::EXCLUDE_META;
 /// Start of the reason of a failed item that an earlier backup holds, and the node no longer has.
 const MISSING: &str = "it is missing";
 /// Part of the reason of each item whose path or disk is missing.
-pub(crate) const DISK_HINT: &str = "hint: mount its disk";
+const DISK_HINT: &str = stead_model::reason::Symptom::DiskMissing.text();
 /// The reason of a missing item after an acceptance.
 pub(crate) const ACCEPTED: &str = "excluded by `stead backup accept`";
 

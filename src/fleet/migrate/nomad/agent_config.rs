@@ -5,7 +5,13 @@ use serde_json::Value;
 use stead_api_client::v1;
 use stead_sys::escape::Comment;
 
-use crate::api::{Reader, Result, items, text};
+use crate::api::{Reader, Result, decode};
+
+stead_api_client::views! { "PascalCase"
+    struct Agent { config: Value }
+    struct Config { region: String, plugins: Vec<Plugin> }
+    struct Plugin { name: String }
+}
 
 /// The settings that are empty by default: a JSON pointer into the agent's `config`, and the name.
 const SETTINGS: [(&str, &str); 15] = [
@@ -39,15 +45,12 @@ fn is_set(value: &Value) -> bool {
 
 /// Returns the comments that end the configuration.
 pub(super) async fn remarks(nomad: Reader<'_>) -> Result<String> {
-    let agent = nomad.find(v1::agent().json()).await?;
-    let config = &agent["config"];
+    let Agent { config } = nomad.find(v1::agent().read_as()).await?;
     let set = SETTINGS.iter().filter(|(pointer, _)| config.pointer(pointer).is_some_and(is_set));
     let mut names: Vec<String> = set.map(|(_, name)| (*name).to_owned()).collect();
-    names.extend(
-        items(&config["Plugins"]).iter().map(|it| format!("plugin {:?}", text(&it["Name"]))),
-    );
-    let region = text(&config["Region"]);
-    names.extend((!matches!(region, "" | "global")).then(|| format!("region {region:?}")));
+    let Config { region, plugins } = decode(config)?;
+    names.extend(plugins.iter().map(|it| format!("plugin {:?}", it.name)));
+    names.extend((!matches!(&*region, "" | "global")).then(|| format!("region {region:?}")));
     let mut lines = vec![
         "\n# No other settings are copied. Compare this with the files of Nomad's agents."
             .to_owned(),

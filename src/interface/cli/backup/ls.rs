@@ -1,6 +1,5 @@
 //! The `backup ls` command.
 
-use serde::Deserialize;
 use stead_api_client::v1;
 use stead_backup::FileEntry;
 use stead_sys::text::escape_controls;
@@ -31,13 +30,8 @@ pub(crate) struct Args {
     format: OutputFormat,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct Listing {
-    #[serde(rename = "BackupID")]
-    backup_id: String,
-    backup_time: i64,
-    files: Vec<FileEntry>,
+stead_api_client::views! { "PascalCase"
+    struct Listing { backup_id as "BackupID": String, backup_time: i64, files: Vec<FileEntry> }
 }
 
 pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use stead_api_client::v1;
 use stead_model::container::{self, Container, Health, State};
+use stead_model::reason::Symptom;
 use stead_model::{Allocation, Job};
 use stead_view::status::CheckStatus;
 
@@ -16,7 +17,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Adds the fix to an error that a missing route or node attribute has caused.
 pub(super) fn hint_at_upgrade(failure: Failure) -> Failure {
-    let signs = [stead_model::isolation::ATTRIBUTE, "resource not found"];
+    let signs = [stead_model::isolation::ATTRIBUTE, Symptom::UnknownRoute.text()];
     if signs.into_iter().any(|sign| failure.text.contains(sign)) {
         return failure
             .hint("the agent or the node may be older than this CLI; upgrade stead there");

@@ -7,6 +7,7 @@ use serde_json::json;
 use stead_api_client::v1::{self, ContainerUsage as Usage};
 use stead_driver::Operation;
 use stead_model::container::{Container, State};
+use stead_model::reason::Symptom;
 
 use super::control::Services;
 use super::exec;
@@ -62,7 +63,7 @@ async fn measure(stack: &Stack) -> Result<BTreeMap<String, Usage>, Failure> {
     for it in stack.listed().filter(|it| has_processes(it)) {
         let call = v1::container_usage(&it.alloc_id).with("task", &it.service);
         let usage = match call.send(&stack.client).await {
-            Err(ClientError::Status { body, .. }) if body.contains("not running") => continue,
+            Err(ClientError::Status { body, .. }) if Symptom::NotRunning.is_in(&body) => continue,
             usage => usage.map_err(failed("Error reading the resource usage"))?,
         };
         found.insert(it.id.clone(), usage);

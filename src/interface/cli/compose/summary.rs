@@ -17,6 +17,11 @@ use crate::exit::{Failure, Outcome};
 use crate::output::{self, row, table};
 use crate::resolve::JobRef;
 
+stead_api_client::views! { "PascalCase"
+    struct NodeIngress { protection: Protection }
+    struct Protection { ports: Option<BTreeSet<u16>> }
+}
+
 /// Time for the certificates and the proxy. An order that takes longer continues in the background.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Time for a healthy instance to appear in the catalog.
@@ -192,8 +197,8 @@ async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
 
 /// Returns the ports that the filter of an allocation's node closes. Needs a management token.
 async fn closed_ports(client: &Client, alloc: &Allocation) -> Option<BTreeSet<u16>> {
-    let report = client.find(v1::node_ingress().with("node_id", &alloc.node_id).json()).await?;
-    serde_json::from_value(report["Protection"]["Ports"].clone()).ok()
+    let call = v1::node_ingress().with("node_id", &alloc.node_id).read_as::<NodeIngress>();
+    client.find(call).await?.protection.ports
 }
 
 /// Describes who reaches a port, and returns whether `-public` would add the internet. The node's

@@ -1,5 +1,7 @@
 //! The volume sections of `node status` and `alloc status`.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 use stead_api_client::v1;
 use stead_model::csi::VolumeStub;
@@ -13,6 +15,12 @@ use crate::client::Client;
 use crate::format::or_none;
 use crate::output::{row, table};
 use crate::request::decode;
+
+stead_api_client::views! { "PascalCase"
+    struct Job { task_groups: Vec<Group> }
+    struct Group { name: String, tasks: Vec<Task>, volumes: BTreeMap<String, VolumeRequest> }
+    struct Task { name: String, volume_mounts: Vec<VolumeMount> }
+}
 
 /// Lists the CSI volumes that are attached to a node, as far as the token may list them.
 pub(crate) async fn attached(client: &Client, node: &Node) -> Vec<VolumeStub> {
@@ -37,21 +45,16 @@ pub(crate) fn of_node(node: &Node, attached: &[VolumeStub]) -> String {
     sections.concat()
 }
 
-/// Returns the element of a JSON list that has this `Name`, or null.
-fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
-    list.as_array().into_iter().flatten().find(|one| one["Name"] == name).unwrap_or(&Value::Null)
-}
-
 /// Formats one table for each type of volume that a task mounts.
 pub(crate) fn of_task(job: &Value, alloc: &Allocation, task: &str) -> Vec<String> {
-    let group = named(&job["TaskGroups"], &alloc.task_group);
-    let mounts: Vec<VolumeMount> =
-        decode(named(&group["Tasks"], task)["VolumeMounts"].clone()).unwrap_or_default();
+    let Job { task_groups } = decode(job.clone()).unwrap_or_default();
+    let group = task_groups.into_iter().find(|it| it.name == alloc.task_group).unwrap_or_default();
+    let task = group.tasks.into_iter().find(|it| it.name == task).unwrap_or_default();
     let index = alloc.name.rsplit_once('[').and_then(|(_, n)| n.strip_suffix(']')?.parse().ok());
     let section = |(title, is_csi): (&str, bool)| {
         let mut rows = vec![row(["ID", "Read Only", "Source", "Destination"])];
-        for mount in &mounts {
-            let request: VolumeRequest = decode(group["Volumes"][&mount.volume].clone()).ok()?;
+        for mount in &task.volume_mounts {
+            let request = group.volumes.get(&mount.volume).cloned().unwrap_or_default();
             if (request.kind == "csi") == is_csi {
                 let is_read_only = (mount.read_only || request.read_only).to_string();
                 let source = source_name(&request, index.unwrap_or(0));

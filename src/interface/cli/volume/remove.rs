@@ -6,8 +6,7 @@ use std::io::IsTerminal as _;
 use serde_json::Value;
 use stead_api_client::v1;
 use stead_model::csi::Volume;
-use stead_model::host_volume::HOLDS_DATA;
-use stead_model::trash::MOUNTED_BY;
+use stead_model::reason::Symptom;
 use stead_sys::error::split_hint;
 
 use super::resolve::{self, Prefix, VolumeRef};
@@ -133,10 +132,10 @@ async fn delete_host(
 fn objection(error: &ClientError) -> Option<String> {
     let ClientError::Status { status: 409, body, .. } = error else { return None };
     let (text, _) = split_hint(body);
-    if let Some(jobs) = text.strip_prefix(MOUNTED_BY) {
+    if let Some(jobs) = Symptom::VolumeMounted.details(text) {
         return Some(format!("is in use by{jobs}, whose next start will lack its data"));
     }
-    Some(format!("holds data{}", text.strip_prefix(HOLDS_DATA)?))
+    Some(format!("holds data{}", Symptom::VolumeHoldsData.details(text)?))
 }
 
 /// Returns false if the user declines.

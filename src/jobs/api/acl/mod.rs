@@ -9,6 +9,7 @@ use serde_json::Value;
 use stead_model::acl::{
     AclPolicy, AclRole, AclToken, JobAcl, PolicyLink, RoleLink, Secret, TokenType,
 };
+use stead_model::reason::Symptom;
 use stead_model::{Nanos, Timestamp, go_json};
 use stead_sys::error;
 
@@ -114,7 +115,7 @@ pub fn policy(request: PolicyRequest, parsed: Result<Value, String>) -> Result<A
     let mut errors = check_name(&request.name, &request.description);
     let rules = parsed.and_then(|parsed| rules(&parsed));
     let rules = rules.unwrap_or_else(|reason| {
-        errors.push(format!("failed to parse rules: {reason}"));
+        errors.push(format!("{}{reason}", Symptom::InvalidRules.text()));
         stead_model::acl::Rules::default()
     });
     if let Some(JobAcl { namespace, job_id, group, task }) = &request.job_acl {

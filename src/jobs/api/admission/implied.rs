@@ -80,9 +80,21 @@ fn signals(group: &TaskGroup) -> Option<Constraint> {
     (!signals.is_empty()).then(|| constraint("${attr.os.signals}", "set_contains", &signals))
 }
 
+/// The fields of a task's `vault` block that admission reads.
+#[derive(Default, serde::Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct VaultBlock<'a> {
+    pub(super) cluster: Option<&'a str>,
+    change_mode: Option<&'a str>,
+    change_signal: Option<&'a str>,
+}
+
+pub(super) fn vault_block(task: &Task) -> Option<VaultBlock<'_>> {
+    task.vault.as_ref().map(|block| serde::Deserialize::deserialize(block).unwrap_or_default())
+}
+
 fn vault_signal(task: &Task) -> Option<&str> {
-    let vault = task.vault.as_ref()?;
-    (vault["ChangeMode"] == "signal").then(|| vault["ChangeSignal"].as_str()).flatten()
+    vault_block(task).filter(|it| it.change_mode == Some("signal"))?.change_signal
 }
 
 fn discovery(group: &TaskGroup) -> Vec<Constraint> {

@@ -2,9 +2,13 @@
 
 use std::fmt::Write as _;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 use stead_sys::text;
 use tracing::Level;
+
+stead_api_client::views! { "snake_case"
+    struct Line { timestamp: String, target: String, fields: Map<String, Value>, span: Value }
+}
 
 /// One log line, without colors.
 #[derive(Debug, PartialEq, Eq)]
@@ -18,9 +22,8 @@ pub(super) struct Entry {
 impl Entry {
     /// Splits a line in the text or JSON format of stderr.
     pub(super) fn parse(level: Level, line: &str) -> Self {
-        if let Ok(json) = serde_json::from_str::<Value>(line) {
-            let time = json["timestamp"].as_str().unwrap_or_default().to_owned();
-            return Self { time, level, message: json_message(&json) };
+        if let Ok(json) = serde_json::from_str::<Line>(line) {
+            return Self { level, message: json_message(&json), time: json.timestamp };
         }
         let plain = without_colors(line.trim_end());
         let (time, rest) = plain.split_once(' ').unwrap_or_default();
@@ -34,10 +37,10 @@ impl Entry {
     }
 }
 
-fn json_message(json: &Value) -> String {
-    let (target, message) = (json["target"].as_str(), json["fields"]["message"].as_str());
-    let mut line = format!("{}: {}", target.unwrap_or_default(), message.unwrap_or_default());
-    let fields = ["fields", "span"].into_iter().filter_map(|key| json[key].as_object()).flatten();
+fn json_message(json: &Line) -> String {
+    let message = json.fields.get("message").and_then(Value::as_str).unwrap_or_default();
+    let mut line = format!("{}: {message}", json.target);
+    let fields = json.fields.iter().chain(json.span.as_object().into_iter().flatten());
     for (name, value) in fields.filter(|(name, _)| *name != "message") {
         // Writing to a `String` cannot fail.
         write!(line, " {name}={value}").unwrap_or_default();

@@ -64,25 +64,10 @@ pub(crate) fn stage_host(config: &Config, dir: &Path) -> io::Result<()> {
         addresses: fingerprint::addresses().iter().map(|one| one.address).collect(),
         is_server: config.server.is_some(),
         data_dir: config.data_dir.clone(),
-        loaded_images: loaded_images(&config.data_dir.join("images")),
+        loaded_images: stead_image::loaded_images(&config.data_dir.join("images")),
         omitted,
     };
     write_atomic(&dir.join(DESCRIPTION), &serde_json::to_vec_pretty(&host)?, 0o600)
-}
-
-/// Reads the index of an image store that the client has open.
-fn loaded_images(store: &Path) -> Vec<String> {
-    let read = |path: PathBuf| {
-        serde_json::from_slice::<Value>(&fs::read(path).unwrap_or_default()).unwrap_or_default()
-    };
-    let is_loaded = |target: &Value| {
-        let id = target["image"].as_str().unwrap_or_default().trim_start_matches("sha256:");
-        target["reported"].is_null()
-            && read(store.join(format!("images/{id}.json")))["loaded"] == true
-    };
-    let index = read(store.join("names.json"));
-    let names = index["names"].as_object().into_iter().flatten();
-    names.filter(|(_, target)| is_loaded(target)).map(|(name, _)| name.clone()).collect()
 }
 
 /// Returns whether `path` is absolute and has no `..`.

@@ -5,6 +5,7 @@
 use stead_alert::{Alert, Event};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
+use stead_model::reason::Symptom;
 use stead_view::{BackupItem, BackupOperation};
 
 use super::queue::Operation;
@@ -13,7 +14,6 @@ use super::targets::{self, Results};
 use crate::feature::Backups;
 use crate::history;
 use crate::manifest::{Item, Status};
-use crate::verdict::DISK_HINT;
 
 /// The subject of the first target, and the start of all others.
 pub(super) const SUBJECT: &str = "backup";
@@ -119,7 +119,8 @@ async fn report_backup(cx: &Backups, store: &Store, ended: &BackupOperation) -> 
         let parts = [&item.kind, &item.node_name, &item.namespace, &item.name];
         let parts: Vec<&str> =
             parts.into_iter().map(String::as_str).filter(|it| !it.is_empty()).collect();
-        let verb = if item.reason.contains(DISK_HINT) { "find the data of" } else { "save" };
+        let verb =
+            if Symptom::DiskMissing.is_in(&item.reason) { "find the data of" } else { "save" };
         let title = format!("The backup is partial: it failed to {verb} {}", label(item));
         open.push(failure(&format!("{ITEM_PREFIX}{}", parts.join(" ")), &title, ended));
     }

@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
+use stead_model::reason::Symptom;
 use stead_sys::error::ErrorKind;
 use stead_view::{BackupOperation, BackupTarget};
 
@@ -15,7 +16,6 @@ use super::records::{self, MAIN, Settings};
 use super::{run, runner};
 use crate::feature::Backups;
 use crate::history::{self, History};
-use crate::target;
 
 const RESULTS: &str = "backup/results/";
 
@@ -59,7 +59,7 @@ impl Results {
 
     /// Returns whether the last backup failed for lack of space.
     pub(super) fn is_full(&self) -> bool {
-        self.history.last_run.as_ref().is_some_and(|run| target::reports_full(&run.error))
+        self.history.last_run.as_ref().is_some_and(|run| Symptom::TargetFull.is_in(&run.error))
     }
 
     /// Returns the newest operation of a kind, if it failed.

@@ -2,7 +2,7 @@
 //!
 //! It reads Docker's files, so it also works while the daemon is stopped, and never activates it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use stead_api::decode::from_value;
+use stead_api::decode::from_slice;
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::named_volume::check_name;
@@ -35,14 +35,16 @@ pub(in crate::feature) struct Query {
     used: BTreeSet<String>,
 }
 
-/// An entry of a container's `MountPoints`.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct Mount {
-    name: String,
-    r#type: String,
-    #[serde(rename = "RW")]
-    is_writable: bool,
+stead_api_client::views! { "PascalCase"
+    struct Container { config: Config, state: State, mount_points: BTreeMap<String, Mount> }
+    struct Config { labels: BTreeMap<String, String> }
+    struct State { running: bool }
+    /// An entry of a container's `MountPoints`.
+    struct Mount { name: String, kind as "Type": String, is_writable as "RW": bool }
+    struct Daemon { root as "data-root": Option<PathBuf> }
+    /// The journal of `import docker`.
+    struct Journal { projects: Vec<Project>, volumes: Vec<String> }
+    struct Project { name: String }
 }
 
 /// Returns the directories in which an import works, and the identity of the host.
@@ -71,32 +73,29 @@ pub(in crate::feature) async fn find(cx: &Moves, query: Query) -> NodeApiResult<
     })
 }
 
-fn search(roots: &BTreeSet<PathBuf>, journal: &Value, query: Query) -> Value {
+fn search(roots: &BTreeSet<PathBuf>, journal: &Journal, query: Query) -> Value {
     let Query { project, mut volumes, used } = query;
     volumes.retain(|name| {
         check_name(name).is_ok() && roots.iter().any(|it| it.join("volumes").join(name).is_dir())
     });
     let (mut anonymous, mut writers) = (Vec::new(), Vec::new());
     for dir in roots.iter().flat_map(|root| entries(&root.join("containers"))) {
-        let container = read_json(&dir.join("config.v2.json"));
-        let labels = &container["Config"]["Labels"];
-        let service = labels["com.docker.compose.service"].as_str().unwrap_or_default();
-        if labels["com.docker.compose.project"] != project {
+        let container: Container = read_json(&dir.join("config.v2.json"));
+        let labels = &container.config.labels;
+        let service = labels.get("com.docker.compose.service").map_or("", String::as_str);
+        if labels.get("com.docker.compose.project") != Some(&project) {
             continue;
         }
-        for (_, mount) in container["MountPoints"].as_object().into_iter().flatten() {
-            let Mount { name, r#type, is_writable } = from_value(mount.clone()).unwrap_or_default();
+        for Mount { name, kind, is_writable } in container.mount_points.into_values() {
             if name.len() == 64 && name.bytes().all(|it| it.is_ascii_hexdigit()) {
                 anonymous.push(service.to_owned());
-            } else if r#type == "bind" && is_writable && container["State"]["Running"] == true {
+            } else if kind == "bind" && is_writable && container.state.running {
                 writers.push(service.to_owned());
             }
         }
     }
-    let mut imported = journal["Projects"].as_array().into_iter().flatten();
-    let mut copied = journal["Volumes"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let is_importing =
-        imported.any(|it| it["Name"] == project) || copied.any(|it| used.contains(it));
+    let is_importing = journal.projects.iter().any(|it| it.name == project)
+        || journal.volumes.iter().any(|it| used.contains(it));
     json!({
         "Volumes": volumes,
         "Anonymous": anonymous,
@@ -107,7 +106,7 @@ fn search(roots: &BTreeSet<PathBuf>, journal: &Value, query: Query) -> Value {
 
 /// Returns the data directories: the defaults, the configured one, and those of running daemons.
 fn roots() -> BTreeSet<PathBuf> {
-    let configured = |file: &Path| read_json(file)["data-root"].as_str().map(PathBuf::from);
+    let configured = |file: &Path| read_json::<Daemon>(file).root;
     let mut roots = BTreeSet::from(DEFAULT_ROOTS.map(PathBuf::from));
     roots.extend(configured(Path::new("/etc/docker/daemon.json")));
     let network = fs::read_link("/proc/self/ns/net").ok();
@@ -139,6 +138,6 @@ fn read(path: &Path) -> String {
     text
 }
 
-fn read_json(path: &Path) -> Value {
-    serde_json::from_str(&read(path)).unwrap_or_default()
+fn read_json<T: serde::de::DeserializeOwned + Default>(path: &Path) -> T {
+    from_slice(read(path).as_bytes()).unwrap_or_default()
 }

@@ -1,5 +1,7 @@
 //! The target that changes the count of a task group.
 
+use std::collections::BTreeMap;
+
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
@@ -11,6 +13,11 @@ use stead_sys::text::excerpt;
 
 use crate::feature::now;
 use crate::target::{GroupTarget, TargetStatus};
+
+stead_api_client::views! { "PascalCase"
+    struct History { scaling_events: BTreeMap<String, Vec<Event>> }
+    struct Event { count: Option<i64>, time: i64 }
+}
 
 /// An allocation that is pending for longer no longer delays the evaluations.
 const START_TIMEOUT: Nanos = Nanos::from_secs(60);
@@ -67,8 +74,8 @@ pub(crate) fn status(
 fn last_scaled(state: &State, target: &GroupTarget) -> Timestamp {
     let key = format!("{}/{}", target.job.namespace, target.job.id);
     let time = state.row(RowTable::ScalingEvents, &key).and_then(|row| {
-        let events = row.value["ScalingEvents"][&target.group].as_array()?;
-        events.iter().find(|event| !event["Count"].is_null())?["Time"].as_i64()
+        let History { scaling_events } = stead_api::decode::from_value(row.value.clone()).ok()?;
+        Some(scaling_events.get(&target.group)?.iter().find(|it| it.count.is_some())?.time)
     });
     Timestamp(time.unwrap_or(0))
 }

@@ -97,7 +97,7 @@ operator {
 
 /// Converts one validation error of the API to a problem in `source`.
 pub(super) fn locate(reason: &str, source: &str) -> Problem {
-    let Some(reason) = reason.strip_prefix("failed to parse rules: ") else {
+    let Some(reason) = stead_model::reason::Symptom::InvalidRules.details(reason) else {
         return Problem { message: format::capitalize(reason), ..Problem::default() };
     };
     syntax_problem(reason, source).unwrap_or_else(|| Problem {

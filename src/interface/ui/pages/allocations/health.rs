@@ -3,7 +3,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use maud::{Markup, html};
-use stead_model::reason::EventReason;
+use stead_model::reason::{EventReason, Symptom};
 use stead_view::failures::missing_variable;
 use stead_view::status::{ClientStatus, DesiredStatus, TaskStatus};
 use stead_view::{Allocation, TaskEvent, TaskState};
@@ -114,7 +114,7 @@ pub(super) fn is_out_of_memory(event: &TaskEvent) -> bool {
 
 /// Returns a hint for an image error.
 pub(crate) fn image_advice(error: &str) -> &'static str {
-    if error.contains("is not reachable") {
+    if Symptom::RegistryUnreachable.is_in(error) {
         "Check the registry's name, and the node's DNS and internet connection."
     } else {
         "Check the image's name and tag, and the registry's credentials."

@@ -17,6 +17,11 @@ use crate::link;
 use crate::pages::jobs::placement;
 use crate::response::Outcome;
 
+stead_api_client::views! { "PascalCase"
+    /// The outline of a job, of its diff, or of a group in either.
+    struct Outline { name: String, kind as "Type": String, task_groups: Vec<Self> }
+}
+
 /// Maximum number of groups, placement failures and preempted allocations that are listed.
 const MAX_LISTED: usize = 50;
 
@@ -59,8 +64,12 @@ async fn dry_run(cx: &Context, draft: &Draft) -> std::result::Result<Markup, Rej
     })
 }
 
+fn outline(json: &serde_json::Value) -> Outline {
+    stead_api::decode::from_value(json.clone()).unwrap_or_default()
+}
+
 fn is_unchanged(plan: &JobPlan) -> bool {
-    plan.diff["Type"] == "None"
+    outline(&plan.diff).kind == "None"
 }
 
 /// Warns if the draft affects another job than the user may expect. `index` is 0 for a new job.
@@ -128,11 +137,12 @@ fn summary(cx: &Context, draft: &Draft, parsed: &Parsed, plan: &JobPlan) -> Mark
             @if next_launch > 0 { p { "The first run would start at " (format::time(next_launch)) "." } }
             @if !plan.annotations.desired_tg_updates.is_empty() {
                 ul.rows {
+                    @let (job, diff) = (outline(&parsed.job), outline(&plan.diff));
                     @for (group, updates) in groups {
                         li {
                             strong { (format::truncate(group, 80)) }
                             span.inline {
-                                @for (tone, text) in effects(updates, is_rolled_out(parsed, plan, group)) { span.diff-effect.(tone.class()) { (text) } }
+                                @for (tone, text) in effects(updates, is_rolled_out(&job, &diff, group)) { span.diff-effect.(tone.class()) { (text) } }
                             }
                         }
                     }
@@ -143,10 +153,9 @@ fn summary(cx: &Context, draft: &Draft, parsed: &Parsed, plan: &JobPlan) -> Mark
 }
 
 /// Whether a group's allocations that the plan ignores are those that an update replaces later.
-fn is_rolled_out(parsed: &Parsed, plan: &JobPlan, group: &str) -> bool {
-    let mut groups = plan.diff["TaskGroups"].as_array().into_iter().flatten();
-    let is_batch = matches!(parsed.job["Type"].as_str(), Some("batch" | "sysbatch"));
-    !is_batch && groups.any(|diff| diff["Name"] == group && diff["Type"] == "Edited")
+fn is_rolled_out(job: &Outline, diff: &Outline, group: &str) -> bool {
+    let is_batch = matches!(&*job.kind, "batch" | "sysbatch");
+    !is_batch && diff.task_groups.iter().any(|diff| diff.name == group && diff.kind == "Edited")
 }
 
 /// Describes the planned changes to a group's allocations.

@@ -86,15 +86,9 @@ async fn newest_submission(
 ) -> Result<Option<(JobSubmission, Value)>> {
     let history = cx.api.call(v1::job_versions(id).namespace(namespace)).await?;
     for version in history.versions.into_iter().take(MAX_VERSIONS) {
-        if let Some(submission) = cx
-            .api
-            .optional(
-                v1::job_submission(id)
-                    .namespace(namespace)
-                    .given(&[("version", &version["Version"].to_string())]),
-            )
-            .await?
-        {
+        let number = api::decode::<stead_view::Job>(version.clone())?.version.to_string();
+        let call = v1::job_submission(id).namespace(namespace).with("version", &number);
+        if let Some(submission) = cx.api.optional(call).await? {
             return Ok(Some((submission, version)));
         }
     }
@@ -103,14 +97,13 @@ async fn newest_submission(
 
 /// Returns the diff from `old` to `new`, unless the job was only stopped or started.
 fn changes_since(old: &Value, new: &Value) -> Option<Value> {
-    if old["Version"] == new["Version"] {
-        return None;
-    }
     let decode = |job: &Value| {
         let job: stead_model::Job = api::decode(job.clone()).ok()?;
         Some(stead_model::Job { stop: false, ..job })
     };
-    let changes = diff::between_versions(&decode(old)?, &decode(new)?);
+    let (old, new) =
+        decode(old).zip(decode(new)).filter(|(old, new)| old.version != new.version)?;
+    let changes = diff::between_versions(&old, &new);
     serde_json::to_value(&changes).ok().filter(|_| changes.kind != DiffType::None)
 }
 

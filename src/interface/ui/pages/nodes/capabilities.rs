@@ -5,7 +5,7 @@ use serde_json::Value;
 use stead_api_client::v1;
 use stead_model::device::{Instance, attribute_text};
 use stead_model::node::{HostVolumeInfo, NodeDevice};
-use stead_view::devices::{stat_text, stats_of};
+use stead_view::devices::Stat;
 use stead_view::{Allocation, Node};
 
 use super::{detail, share};
@@ -44,7 +44,7 @@ fn devices(groups: &[NodeDevice], stats: &Value, allocs: &[Allocation]) -> Marku
 }
 
 fn device(group: &NodeDevice, instance: &Instance, stats: &Value, allocs: &[Allocation]) -> Markup {
-    let stats = stats_of(stats, &instance.id);
+    let (summary, named) = Stat::of_instance(stats, &instance.id);
     let holds = |alloc: &&Allocation| {
         let mut held = alloc.allocated_resources.tasks.values().flat_map(|task| &task.devices);
         !alloc.has_exited() && held.any(|device| device.device_ids.contains(&instance.id))
@@ -58,10 +58,9 @@ fn device(group: &NodeDevice, instance: &Instance, stats: &Value, allocs: &[Allo
     let attributes = described.filter_map(|(name, value)| {
         Some(format!("{}: {}", name.replace('_', " "), attribute_text(value)?))
     });
-    let summary = &stats["Summary"];
-    let figures = (stats["Stats"]["Attributes"].as_object().into_iter().flatten())
-        .filter(|(_, value)| stat_text(value) != stat_text(summary))
-        .filter_map(|(name, value)| Some(format!("{name}: {}", stat_text(value)?)));
+    let figures = (named.iter())
+        .filter(|(_, value)| value.text() != summary.text())
+        .filter_map(|(name, value)| Some(format!("{name}: {}", value.text()?)));
     html! {
         tr {
             td.cluster-name {
@@ -76,8 +75,8 @@ fn device(group: &NodeDevice, instance: &Instance, stats: &Value, allocs: &[Allo
             }
             td {
                 .node-usage {
-                    @if let Some(text) = stat_text(summary) { span { (cluster::name(&text)) } } @else { (format::none()) }
-                    @if let (Some(used), Some(total)) = (summary["IntNumeratorVal"].as_i64(), summary["IntDenominatorVal"].as_i64()) {
+                    @if let Some(text) = summary.text() { span { (cluster::name(&text)) } } @else { (format::none()) }
+                    @if let (Some(used), Some(total)) = (summary.used, summary.total) {
                         (meter("Device usage", share(used, total)))
                     }
                     div { @for figure in figures.take(12) { small { (cluster::name(&figure)) } } }

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 
 use stead_model::{Job, JobType, Task};
 
+use super::implied::vault_block;
 use super::{AdmissionContext, MultiError};
 
 mod constraint;
@@ -146,10 +147,7 @@ fn tasks(job: &Job) -> impl Iterator<Item = &Task> {
 
 /// Rejects jobs that need a Vault or Consul cluster other than the default one.
 fn vault_and_consul(job: &Job, errors: &mut MultiError) {
-    let cluster = |task: &Task| {
-        let vault = task.vault.as_ref()?;
-        Some(vault["Cluster"].as_str().unwrap_or_default().to_owned())
-    };
+    let cluster = |task: &Task| Some(vault_block(task)?.cluster.unwrap_or_default().to_owned());
     if let Some(cluster) = tasks(job).filter_map(cluster).find(|cluster| cluster != "default") {
         errors.push(format!("Vault \"{cluster}\" not enabled but used in the job"));
     }
