@@ -3,12 +3,16 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use crate::TaskEvent;
+use crate::{Nanos, TaskEvent};
 
 /// Time for which a failure counts, in seconds.
 pub const CRASH_WINDOW_SECS: i64 = 600;
 /// Number of failures of one task within the window that make a crash loop.
 const CRASHES: usize = 3;
+/// Time for which new code must run without a restart to count as working.
+pub const STEADY_TIME: Nanos = Nanos::from_secs(5);
+/// Time for which new code may keep crashing while another service starts, such as its database.
+const PEER_TIME: Nanos = Nanos::from_secs(30);
 /// Use in percent from which a disk is nearly full.
 pub const FULL_PERCENT: u64 = 90;
 /// A large disk with this much free space for each missing percent is not nearly full.
@@ -54,6 +58,12 @@ pub fn is_crash<E: Event>(events: &[E], position: usize, exit_code: i64) -> bool
 /// loop. The retained events can hold as few as two failures.
 pub fn is_crash_loop(failures: usize, restarts: u64) -> bool {
     failures >= CRASHES || (failures > 1 && restarts >= CRASHES as u64)
+}
+
+/// Returns whether new code has failed, although its restart policy would retry for ever.
+/// `failing` is the time since the first of its `restarts`.
+pub fn keeps_crashing(restarts: u64, failing: Nanos, may_await_peer: bool) -> bool {
+    restarts >= CRASHES as u64 && failing >= if may_await_peer { PEER_TIME } else { STEADY_TIME }
 }
 
 /// Returns the used share in whole percent.

@@ -193,6 +193,8 @@ keys! {
     /// The time that open connections to the old allocation get to finish.
     DRAIN_TIMEOUT_META = "stead_update_drain_timeout",
         drain_timeout(job, group) -> Nanos = handover::parse_drain_timeout;
+    /// Whether a change with a risk waits for a confirmation if no person is there to give one.
+    HOLD_RISKS_META = "stead_hold_risks", holds_risks(job) -> bool = flag;
     /// Opts in to image updates: `digest`, `patch`, `minor`, `major`, a range, `notify` or `off`.
     UPDATE_META = "stead_auto_update",
         update(job, group, task) -> (update::Mode, Follow) = update::parse_mode;
@@ -211,7 +213,7 @@ keys! {
     /// The time for which the updated job must keep running without a restart.
     OBSERVE_META = "stead_auto_update_observe",
         update_observe(job, group, task) -> Nanos = update::parse_observe;
-    /// Whether an update takes a snapshot: `true`, `false`, or `dependencies` to include theirs.
+    /// Whether new code gets a snapshot: `true`, `false`, or `dependencies` to stop those for it.
     SNAPSHOT_META = "stead_auto_update_snapshot",
         update_snapshot(job, group, task) -> bool = update::parse_snapshot;
     /// The image in the job file, which an update, a restore or a move has replaced.

@@ -91,6 +91,8 @@ impl Deployment {
     pub const DEPLOYING: &str = "deploying";
     pub const DEPLOYED: &str = "deployed";
     pub const FAILED: &str = "failed";
+    /// A risk needs a confirmation. The message names it.
+    pub const HELD: &str = "held";
 }
 
 /// The end of a deployment's log.

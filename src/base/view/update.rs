@@ -113,6 +113,8 @@ impl UpdateRun {
     pub const SUPERSEDED: &str = "superseded";
     /// A step before the deployment failed, so the job runs its previous images.
     pub const FAILED: &str = "failed";
+    /// A risk needs a confirmation. The explanation names it.
+    pub const HELD: &str = "held";
 }
 
 /// The change of one task's image. Both references have a digest if it is known.

@@ -1,5 +1,6 @@
 //! The features of one agent, and the calls that reach all of them in the order of their addition.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all, ready};
@@ -33,6 +34,7 @@ impl<F: Feature> BoundHandler for (Arc<F>, Handler<F>) {
 #[derive(Default)]
 pub struct Features {
     all: Vec<Arc<dyn Feature>>,
+    typed: Vec<Arc<dyn Any + Send + Sync>>,
     routes: Vec<FeatureRoute>,
     /// In the order of `routes`.
     handlers: Vec<Box<dyn BoundHandler>>,
@@ -49,7 +51,14 @@ impl Features {
             self.handlers.push(Box::new((Arc::clone(&feature), route.handler)));
         }
         self.all.push(Arc::<F>::clone(&feature));
+        self.typed.push(Arc::<F>::clone(&feature));
         feature
+    }
+
+    /// Returns a feature, for another one whose released constructor cannot receive it.
+    pub fn find<F: Feature>(&self) -> NodeApiResult<Arc<F>> {
+        let found = self.typed.iter().find_map(|it| Arc::clone(it).downcast().ok());
+        found.ok_or_else(|| fail(ErrorKind::Internal, "the agent lacks a feature"))
     }
 
     /// Starts the features' work, which calls the agent's API through `routes`.

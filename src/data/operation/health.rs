@@ -9,8 +9,8 @@
 
 use stead_model::allocation::TaskPhase;
 use stead_model::{
-    AllocId, Allocation, CheckStatus, ClientStatus, Deployment, DeploymentStatus, Job, JobType,
-    MonotonicTime, Nanos, TaskGroup, container, project, sleep,
+    AllocId, Allocation, CheckStatus, ClientStatus, Deployment, DeploymentStatus, Index, Job,
+    JobType, MonotonicTime, Nanos, TaskGroup, container, fault, project, sleep,
 };
 
 /// The deadline of a group without an `update` block.
@@ -131,17 +131,35 @@ pub struct Observer {
     deployed: Option<MonotonicTime>,
     /// The time since which the job is up, and the restarts of each allocation at that time.
     up: Option<(MonotonicTime, Restarts)>,
+    /// The allocations after this index run new code, whose crash loop is a failure.
+    pub(crate) new_since: Option<Index>,
+    /// The time at which the first of them was seen to restart.
+    failing: Option<MonotonicTime>,
 }
 
 impl Observer {
     /// Starts an observation that requires the job to be up for `observe`.
     pub fn new(observe: Nanos, now: MonotonicTime) -> Self {
-        Self { observe, started: now, deployed: None, up: None }
+        Self { observe, started: now, deployed: None, up: None, new_since: None, failing: None }
+    }
+
+    /// Returns the reason for a failure if a task with new code keeps crashing.
+    fn crash_loop(&mut self, view: &View<'_>, now: MonotonicTime) -> Option<String> {
+        let since = self.new_since?;
+        let new =
+            || view.wanted().filter(|it| it.create_index > since).flat_map(|it| &it.task_states);
+        let waiting = new().filter(|(_, it)| it.restarts > 0 && it.state == TaskPhase::Pending);
+        let (name, task) = waiting.max_by_key(|(_, it)| it.restarts)?;
+        let failing = now.since(*self.failing.get_or_insert(now));
+        let may_await_peer =
+            sleep::Settings::of(view.job).is_some() || new().any(|(other, _)| other != name);
+        fault::keeps_crashing(task.restarts, failing, may_await_peer)
+            .then(|| format!("task {name:?} keeps crashing"))
     }
 
     /// Evaluates the job's current state.
     pub fn step(&mut self, view: &View<'_>, now: MonotonicTime) -> Verdict {
-        if let Some(reason) = view.failure() {
+        if let Some(reason) = view.failure().or_else(|| self.crash_loop(view, now)) {
             return Verdict::Failed(reason);
         }
         let deadline = if view.deployment.is_some_and(Deployment::is_active) {

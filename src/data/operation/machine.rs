@@ -97,6 +97,8 @@ pub(crate) struct Machine<P> {
     is_stuck: bool,
     /// Whether the last phase was performed.
     is_complete: bool,
+    /// Whether the operation does without its lease in the journaled phase.
+    pub(crate) is_unleased: bool,
 }
 
 impl<P: Phase> Machine<P> {
@@ -109,6 +111,7 @@ impl<P: Phase> Machine<P> {
             has_lease: None,
             is_stuck: false,
             is_complete: false,
+            is_unleased: false,
         }
     }
 
@@ -162,7 +165,11 @@ impl<P: Phase> Machine<P> {
 
     /// Brings the lease into the state that the journaled phase needs, and then performs the phase.
     fn begin(&mut self, now: MonotonicTime) -> Vec<Action<P>> {
-        let leasing = if self.is_complete { Leasing::Released } else { self.phase.rule().leasing };
+        let leasing = if self.is_complete || self.is_unleased {
+            Leasing::Released
+        } else {
+            self.phase.rule().leasing
+        };
         vec![match (leasing, self.has_lease) {
             (Leasing::Held, None | Some(false)) => self.run(Task::Acquire, now),
             (Leasing::Released, None | Some(true)) => self.run(Task::Release, now),

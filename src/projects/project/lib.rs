@@ -20,6 +20,8 @@ mod fingerprint;
 mod follow;
 mod images;
 mod plan;
+#[doc(hidden)]
+pub mod points;
 mod problem;
 mod read;
 pub mod restore;

@@ -88,6 +88,9 @@ pub(crate) async fn register(
     let (job, warnings) = job_submission::admit(cx, query, job.in_namespace(namespace)).await?;
     job_submission::check_registration_enabled(cx, query)?;
     job_preflight::protect_running_version(cx, &job)?;
+    if query.flag("admit_only", false)? {
+        return response::plain(query, &json!({ "Job": job, "Warnings": warnings }));
+    }
     let registration = RegisterJob {
         job,
         submission: request.submission.filter(|s| !s.source.is_empty()),

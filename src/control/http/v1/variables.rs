@@ -91,6 +91,9 @@ pub(crate) async fn write(cx: &Context, query: &Query, path: &str, body: &Bytes)
     let missing = || HttpError::bad_request("variable missing required Items object");
     let items = items.ok_or_else(missing)?;
     let check_index = check_index(query)?;
+    if query.flag("admit_only", false)? {
+        return response::plain(query, &());
+    }
     let put = PutVariable { key: key.clone(), items, check_index, lock_id: lock.id };
     write_response(query, &key, cx.server()?.put_variable(put).await)
 }

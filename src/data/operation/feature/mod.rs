@@ -33,6 +33,12 @@ pub trait Operation: Send + Sync {
         false
     }
 
+    /// Returns whether the current phase needs the lease that its rule names. Without the lease, the
+    /// phase must itself notice a change of its jobs.
+    fn needs_lease(&self) -> bool {
+        true
+    }
+
     /// Performs the current phase, and returns the next one, or `None` in the last. The future may
     /// be dropped at any point. An error of the kind `Unavailable` counts as transient.
     fn perform(
@@ -91,8 +97,7 @@ impl Feature for Engine {
 
     fn activity(&self, store: &Store, job: &JobKey) -> NodeApiResult<Option<&'static str>> {
         let lease = Lease::of_job(&store.0.state(), job);
-        Ok(lease
-            .map(|_| "a restore, an image update, a move or a failover of the job is in progress"))
+        Ok(lease.map(|_| "a restore, a change, a move or a failover of the job is in progress"))
     }
 }
 

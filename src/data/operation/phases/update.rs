@@ -1,4 +1,4 @@
-//! The phases of an image update.
+//! The phases of a change to an app, such as an image update.
 //!
 //! ```text
 //! Pull ─▶ Stop ─▶ Snapshot ─▶ Deploy ─▶ Watch ──healthy──────────────────────────▶ Finish
@@ -37,11 +37,11 @@ impl UpdatePhase {
             Self::Pull => "pulling the images",
             Self::Stop => "stopping the job for the snapshot",
             Self::Snapshot => "taking a snapshot of the volumes",
-            Self::Deploy => "deploying the new images",
+            Self::Deploy => "deploying the new version",
             Self::Watch => "waiting for the job to be healthy",
             Self::Halt => "stopping the new version",
             Self::Restore => "restoring the volumes",
-            Self::Revert => "deploying the previous images",
+            Self::Revert => "deploying the previous version",
             Self::Verify => "waiting for the previous version to be healthy",
             Self::Finish => "cleaning up",
         }
@@ -57,11 +57,12 @@ impl Phase for UpdatePhase {
                 let next = &[Self::Stop, Self::Deploy, Self::Halt, Self::Finish];
                 Rule::repeatable(next, Self::Finish, DAY)
             }
-            Self::Stop => Rule::repeatable(&[Self::Snapshot], Self::Finish, HOUR),
+            Self::Stop => Rule::repeatable(&[Self::Snapshot, Self::Finish], Self::Finish, HOUR),
             Self::Snapshot => Rule::repeatable(&[Self::Deploy], Self::Finish, DAY),
-            Self::Deploy => Rule::repeatable(&[Self::Watch], Self::Halt, HOUR),
+            Self::Deploy => Rule::repeatable(&[Self::Watch, Self::Finish], Self::Halt, HOUR),
             Self::Watch => Rule::repeatable(&[Self::Finish], Self::Halt, DAY),
-            Self::Halt => Rule::required(&[Self::Restore, Self::Revert]).or_abandon(Self::Finish),
+            Self::Halt => Rule::required(&[Self::Restore, Self::Revert, Self::Finish])
+                .or_abandon(Self::Finish),
             Self::Restore => Rule::required(&[Self::Revert]).or_abandon(Self::Finish),
             Self::Revert => Rule::required(&[Self::Verify]).or_abandon(Self::Finish),
             Self::Verify => Rule::repeatable(&[Self::Finish], Self::Finish, HOUR),

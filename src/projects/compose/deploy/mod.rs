@@ -10,6 +10,7 @@
 
 pub(crate) mod api;
 mod choices;
+mod derived;
 mod differences;
 mod docker;
 mod exposure;
@@ -33,6 +34,8 @@ use std::path::PathBuf;
 
 pub use api::{Api, ApiError, Error, Method};
 pub use choices::{Choices, Orphans};
+#[doc(hidden)]
+pub use derived::Derived;
 pub use docker::check_docker_data;
 pub use exposure::Exposure;
 pub use groups::{Change, EXTERNAL_VOLUMES_META, RECREATED_META};

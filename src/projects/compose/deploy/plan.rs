@@ -395,6 +395,22 @@ impl Plan {
         true
     }
 
+    /// Returns the writes of [`Self::apply`].
+    #[doc(hidden)]
+    pub fn derived(&self) -> super::Derived {
+        let text = json!({ "Source": self.conversion.text, "Format": "hcl2" });
+        let registration = json!({
+            "Job": self.job,
+            "Submission": (!self.is_merged).then_some(text),
+            "EnforceIndex": true,
+            "JobModifyIndex": self.dry_run.job_modify_index,
+        });
+        let write = |Write { path, old, new }: &Write| {
+            (path.clone(), (old.as_ref().map_or(0, |it| it.index), new.clone()))
+        };
+        super::Derived { registration, variables: self.writes.iter().map(write).collect() }
+    }
+
     /// Whether a variable is written or deleted.
     pub fn changes_variables(&self) -> bool {
         !self.writes.is_empty()
@@ -442,14 +458,7 @@ impl Plan {
             let action = format!("write the variable {}", write.path);
             written.push((write, write.apply(api).await.map_err(|error| error.during(&action))?));
         }
-        let text = json!({ "Source": self.conversion.text, "Format": "hcl2" });
-        let body = json!({
-            "Job": self.job,
-            "Submission": (!self.is_merged).then_some(text),
-            "EnforceIndex": true,
-            "JobModifyIndex": self.dry_run.job_modify_index,
-        });
-        api.send(v1::register_job().body(&body)).await.map_err(|error| {
+        api.send(v1::register_job().body(&self.derived().registration)).await.map_err(|error| {
             let is_conflict = Refusal::of(&error.message) == Some(Refusal::IndexConflict);
             let cause = if is_conflict { "another command changed it" } else { &error.message };
             ApiError { message: format!("failed to submit the job: {cause}"), ..error }

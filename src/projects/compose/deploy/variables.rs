@@ -16,7 +16,7 @@ use crate::convert::{DIGEST_META, SALT_ITEM, values_digest, variable_prefix};
 #[derive(Debug, Clone)]
 pub(super) struct Stored {
     pub(super) items: Items,
-    index: u64,
+    pub(super) index: u64,
 }
 
 impl Stored {

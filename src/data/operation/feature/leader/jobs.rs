@@ -21,6 +21,8 @@ use crate::health::{Observer, Verdict, View};
 
 /// Time for all tasks to exit, including their shutdown delays and kill timeouts.
 const STOP_TIMEOUT: Duration = Duration::from_mins(15);
+/// A crash loop becomes a failure by time alone.
+const JUDGE_INTERVAL: Duration = Duration::from_secs(1);
 const WAKE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Observation time of a group without a `min_healthy_time`.
 const DEFAULT_OBSERVATION: Nanos = Nanos::from_secs(10);
@@ -82,10 +84,32 @@ impl Groups {
         since: Index,
         observe: Option<Nanos>,
     ) -> NodeApiResult<()> {
+        self.observe(cx, store, since, observe, None).await
+    }
+
+    /// Like [`Self::await_healthy`] for code that has never run here, which also fails by a crash loop.
+    pub async fn await_verdict(
+        &self,
+        cx: &Context,
+        store: &Store,
+        since: Index,
+        observe: Nanos,
+    ) -> NodeApiResult<()> {
+        self.observe(cx, store, since, Some(observe), Some(since)).await
+    }
+
+    async fn observe(
+        &self,
+        cx: &Context,
+        store: &Store,
+        since: Index,
+        observe: Option<Nanos>,
+        new_since: Option<Index>,
+    ) -> NodeApiResult<()> {
         let may_sleep =
             store.0.state().job(&self.job).is_some_and(|job| sleep::Settings::of(job).is_some());
         tokio::select! {
-            verdict = self.judge(store, since, observe) => verdict,
+            verdict = self.judge(store, since, observe, new_since) => verdict,
             never = Box::pin(keep_awake(cx, &self.job)), if may_sleep => match never {},
         }
     }
@@ -95,9 +119,11 @@ impl Groups {
         store: &Store,
         since: Index,
         observe: Option<Nanos>,
+        new_since: Option<Index>,
     ) -> NodeApiResult<()> {
         let changes = store.0.watch().wait_for(&topics(&self.job));
         let mut observer = Observer::new(Nanos::ZERO, steady());
+        observer.new_since = new_since;
         loop {
             let (verdict, canaries) = {
                 let state = store.0.state();
@@ -123,7 +149,7 @@ impl Groups {
                 // `auto_promote` may have been faster.
                 return Err(fail(ErrorKind::Unavailable, api_error(&error).text));
             }
-            let remaining = deadline.since(steady()).to_std();
+            let remaining = deadline.since(steady()).to_std().min(JUDGE_INTERVAL);
             tokio::time::timeout(remaining, changes.changed()).await.unwrap_or_default();
         }
     }

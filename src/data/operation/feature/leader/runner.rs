@@ -61,6 +61,7 @@ impl Engine {
             Runner { engine: self, store, id, holder, request, cancellations, accepted: None };
         let mut machine = Machine::new(operation.phase());
         while let Some(last) = event.take() {
+            machine.is_unleased = !operation.needs_lease();
             for action in machine.step(last, steady()) {
                 match action {
                     Action::Enter(phase, cause) => {

@@ -1,0 +1,133 @@
+//! The routes that change an app, and their bodies. Each takes `?job=` and `?namespace=`.
+//!
+//! Pure: no I/O, clock or randomness.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use stead_api_client::routes;
+use stead_compose::deploy::Derived;
+use stead_compose::record::{Applied, Edit, Preview};
+
+use crate::risk::{Consent, Origin, Risk};
+
+routes! {
+    plan_change() = PUT "changes/plan" -> Plan;
+    start_change() = PUT "changes" -> Started;
+    changes() = GET "changes" -> Vec<Progress>;
+    history() = GET "changes/history" -> Vec<Event>;
+}
+
+/// The body of [`plan_change`] and [`start_change`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Request {
+    pub edit: Edit,
+    /// The job that `compose up` has derived from a directory, which the leader cannot read.
+    pub derived: Option<Derived>,
+    /// Replaces the edit, apart from its expected version.
+    pub undo: Option<Undo>,
+    pub consent: Consent,
+    /// Whether new code stays after its failure, because the caller waits for its exit.
+    pub keeps_failure: bool,
+}
+
+/// A return to an earlier state.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Undo {
+    /// An [`Event::target`], or `@` and a time in Unix seconds. Empty for the last change.
+    pub to: String,
+    /// Returns only the definition.
+    pub keeps_data: bool,
+    /// Also returns the domains, public ports and logins.
+    pub has_old_access: bool,
+}
+
+/// The effects of a request.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Plan {
+    pub risks: Vec<Risk>,
+    pub preview: Preview,
+    /// The services that start with another image, commit or command, or for the first time.
+    pub new_code: BTreeSet<String>,
+    /// The names of the data that gets a snapshot, or that an undo replaces.
+    pub data: BTreeSet<String>,
+    /// The state to which an undo returns. For a backup, the rest of the plan is empty, and the
+    /// caller continues with the restore of the job.
+    pub target: Option<Event>,
+}
+
+/// The response of [`start_change`]. The change continues without the connection.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Started {
+    pub plan: Plan,
+    pub progress: Progress,
+}
+
+/// The state of a change.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Status {
+    #[default]
+    Running,
+    /// The job is registered. Unless [`Progress::is_judged`], its services may still be starting.
+    Applied,
+    /// A risk needs a confirmation. Nothing was changed.
+    Held,
+    /// A step before the deployment has failed. Nothing was changed.
+    Refused,
+    /// The new version has failed, and the previous one is back with its data.
+    RolledBack,
+    /// The new version has failed, and stays.
+    Failed,
+    /// The rollback has failed, and the job is stopped.
+    Abandoned,
+    /// The job was changed or stopped before the verdict.
+    Superseded,
+}
+
+/// A change that runs or has ended. [`changes`] lists the latest ones, newest first.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Progress {
+    /// Empty for a change that needed no operation, which is not listed.
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub origin: Origin,
+    pub status: Status,
+    /// The current phase, or else the result.
+    pub text: String,
+    /// Unix nanoseconds.
+    pub started: i64,
+    /// Set once the new job is registered.
+    pub applied: Option<Applied>,
+    /// Whether the change ends only after a verdict on the new code.
+    pub is_judged: bool,
+}
+
+/// A line of an app's history. [`history`] lists them, newest first.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Event {
+    /// `None` for a backup.
+    pub version: Option<u64>,
+    /// Empty for a version.
+    pub backup: String,
+    /// Unix seconds.
+    pub time: i64,
+    pub author: String,
+    pub cause: String,
+    /// The time of the data to which an undo can return, in Unix seconds.
+    pub data_time: Option<i64>,
+    pub has_failed: bool,
+}
+
+impl Event {
+    /// Returns the value of [`Undo::to`] that selects this line.
+    pub fn target(&self) -> String {
+        self.version.map_or_else(|| self.backup.clone(), |number| number.to_string())
+    }
+}

@@ -1,0 +1,11 @@
+//! The plan of a change to an app. This crate is internal and has no stable API.
+//!
+//! - [`api`] has the routes that plan, apply and list changes, with their bodies.
+//! - [`risk`] names the ways in which a change can do harm, and decides whether it may proceed.
+//! - [`point`] describes the data that a change has left in the trash.
+//!
+//! The crate `change` executes a plan.
+
+pub mod api;
+pub mod point;
+pub mod risk;

@@ -1,0 +1,47 @@
+//! Stores the [`Point`]s of each app. Internal, with no stable API.
+
+use sha2::{Digest as _, Sha256};
+use stead_feature::Store;
+use stead_http::node_api::NodeApiResult;
+use stead_model::JobKey;
+use stead_plan::point::Point;
+
+const PREFIX: &str = "changes/points/";
+/// As many as a project has versions. A point outlasts its data, so that no later one is mistaken
+/// for it.
+const MAX_POINTS: usize = 40;
+
+/// Returns a name for a job that fits into a path.
+pub fn segment(key: &JobKey) -> String {
+    format!("{:.24x}", Sha256::digest(format!("{}/{}", key.namespace, key.id)))
+}
+
+fn path(key: &JobKey, operation: &str) -> String {
+    format!("{PREFIX}{}/{operation}", segment(key))
+}
+
+/// Returns the points of all apps.
+pub fn all(store: &Store) -> NodeApiResult<Vec<Point>> {
+    Ok(store.list(PREFIX)?.into_values().collect())
+}
+
+/// Returns the points of an app, oldest first.
+pub fn of(store: &Store, key: &JobKey) -> NodeApiResult<Vec<Point>> {
+    let mut all: Vec<Point> = store.list(&path(key, ""))?.into_values().collect();
+    all.sort_by_key(|it| (it.create_index, it.version, it.time));
+    Ok(all)
+}
+
+/// Stores a point, in place of one of the same operation.
+pub async fn put(store: &Store, key: &JobKey, point: &Point) -> NodeApiResult<()> {
+    store.put(&path(key, &point.operation), point).await?;
+    keep_last(store, key, MAX_POINTS).await
+}
+
+/// Deletes all but the newest points.
+pub(crate) async fn keep_last(store: &Store, key: &JobKey, count: usize) -> NodeApiResult<()> {
+    for old in of(store, key)?.iter().rev().skip(count) {
+        store.delete(&path(key, &old.operation)).await?;
+    }
+    Ok(())
+}
