@@ -1,5 +1,5 @@
 //! Removes images some time after their last task stops, as Nomad's Docker driver does. The image
-//! store selects which ones. Those of a stopped project stay.
+//! store selects which ones. Those of a stopped project stay, as do those that an undo may need.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(crate) async fn collect(
 ) {
     loop {
         // Pinned only during the collection, so that `down -rmi` can remove them.
-        let kept = kept_layer::awaited_images(&client);
+        let kept = [kept_layer::awaited_images(&client), store.kept_images()].concat();
         let mut next = match store.collect_spent(delay).await {
             Ok((removed, next)) => {
                 if !removed.images.is_empty() {

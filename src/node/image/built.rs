@@ -42,7 +42,11 @@ impl Store {
     /// Removes the built images that have no name and no user. No build may run meanwhile.
     pub async fn remove_replaced_builds(&self) -> Result<(), ImageError> {
         for image in self.list() {
-            if image.references.is_empty() && !image.in_use && self.is_built(&image.id) {
+            if image.references.is_empty()
+                && !image.in_use
+                && self.is_built(&image.id)
+                && !self.is_kept(&image.id)
+            {
                 self.remove(&Reference::Id(image.id)).await?;
             }
         }

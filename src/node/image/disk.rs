@@ -6,6 +6,7 @@
 //!   boot                  boot ID at the time the store was last opened
 //!   names.json            canonical reference → image ID, manifest digest
 //!   images/<id>.json      the image config as pulled, and the layer sizes
+//!   kept/<id>             the time until which an undo may need the image
 //!   layers/<diff id>/
 //!     diff/               the unpacked layer, an overlayfs lowerdir
 //!     layer.json          the layer size
@@ -109,12 +110,12 @@ pub(crate) fn layer_path(diff_id: &Digest) -> String {
     format!("layers/{}", diff_id.hex())
 }
 
-fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ImageError {
+pub(crate) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ImageError {
     let path = path.to_owned();
     move |source| ImageError::Store { action, path, source }
 }
 
-fn create_dir(path: &Path, mode: u32) -> Result<(), ImageError> {
+pub(crate) fn create_dir(path: &Path, mode: u32) -> Result<(), ImageError> {
     let created = DirBuilder::new().recursive(true).mode(mode).create(path);
     // The directory may have existed already, or the umask may have changed its mode.
     created
@@ -170,6 +171,10 @@ impl Disk {
 
     pub(crate) fn empty_layer(&self) -> PathBuf {
         self.root.join("empty")
+    }
+
+    pub(crate) fn kept(&self, id: &Digest) -> PathBuf {
+        self.root.join("kept").join(id.hex())
     }
 
     pub(crate) fn tmp(&self) -> PathBuf {
@@ -296,6 +301,7 @@ impl Disk {
     pub(crate) fn remove_image(&self, id: &Digest) -> Result<Option<PathBuf>, ImageError> {
         let (path, parents) = (self.image(id), self.parents(id));
         fs::remove_file(&path).map_err(failed("remove", &path))?;
+        drop(fs::remove_file(self.kept(id)));
         parents.exists().then(|| self.discard(&parents)).transpose()
     }
 
@@ -400,11 +406,11 @@ fn digest_from_file_name(path: &Path) -> Option<Digest> {
     Digest::from_hex(path.file_name()?.to_str()?).ok()
 }
 
-fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> io::Result<T> {
+pub(crate) fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> io::Result<T> {
     Ok(serde_json::from_slice(&fs::read(path)?)?)
 }
 
-fn to_json(value: &impl Serialize) -> Vec<u8> {
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("store records have string keys and always serialize")
 }
 

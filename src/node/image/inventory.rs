@@ -83,6 +83,8 @@ pub(crate) struct Inventory {
     used_ms: HashMap<Digest, u64>,
     /// Images that tasks have used. They are collected a set delay after their last use.
     task_images: BTreeSet<Digest>,
+    /// The last name with a digest of each image, even if that name has moved since.
+    pub(crate) pulled_as: HashMap<Digest, (String, Target)>,
 }
 
 impl Inventory {
@@ -172,6 +174,9 @@ impl Inventory {
     /// Points `name` at an image. The previous target keeps its other names, if any.
     pub(crate) fn set_name(&mut self, name: String, target: Target) {
         self.collected.remove(&name);
+        if target.reported.or(target.manifest).is_some() {
+            self.pulled_as.insert(target.image, (name.clone(), target));
+        }
         self.names.insert(name, target);
     }
 
@@ -266,6 +271,7 @@ impl Inventory {
     fn remove_all(&mut self, victims: &BTreeSet<Digest>) -> Removal {
         self.images.retain(|id, _| !victims.contains(id));
         self.names.retain(|_, target| !victims.contains(&target.image));
+        self.pulled_as.retain(|id, _| !victims.contains(id));
         self.used_ms.retain(|id, _| !victims.contains(id));
         self.task_images.retain(|id| !victims.contains(id));
         Removal { images: victims.iter().copied().collect(), layers: self.take_unused_layers() }

@@ -32,6 +32,7 @@ mod error;
 pub mod export;
 mod go_json;
 mod inventory;
+mod kept;
 mod layers;
 mod local;
 mod manifest;

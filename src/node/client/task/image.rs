@@ -3,16 +3,17 @@
 use std::path::Path;
 use std::time::Duration;
 
-use stead_driver::{DriverError, ImageRequirement, ImageRoot, Plan, StoredHandle};
+use stead_driver::{DriverError, ImageRequirement, ImageRoot, Plan, StoredHandle, TaskConfig};
 use stead_image::{
     Auth, Image, ImageError, Notice, Progress, PullPolicy, Reference, Request, Store,
 };
-use stead_model::{Task, host_image, job_meta, project};
+use stead_model::{Task, host_image, image_pin, job_meta, project};
 use stead_sys::error::{self, ErrorKind};
 use tokio::sync::watch;
 
 use super::event::TaskEventKind;
 use super::prepare::{PrepareError, TaskRef};
+use crate::ClientEndpoint;
 use crate::context::ClientContext;
 use crate::journal::TaskRow;
 
@@ -25,6 +26,18 @@ const MIN_PROGRESS_BYTES: u64 = 1 << 20;
 /// image is used.
 const UPDATE_CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// The keys of a task's `config` that affect a pull.
+const PULL_KEYS: [&str; 9] = [
+    "image",
+    "auth",
+    "auth_soft_fail",
+    "force_pull",
+    "image_pull_timeout",
+    "platform",
+    "os",
+    "arch",
+    "variant",
+];
 const REPEATED_PULL: &str = "Downloading the image that last ran; `stead image pull` or `stead \
                              compose up -pull always` gets the newest";
 
@@ -56,6 +69,28 @@ pub(super) async fn of_plan(
     emit(TaskEventKind::Driver("Loading image".to_owned()));
     let loaded = store.load_beneath(task_dir, archive, &requirement.reference, platform).await;
     loaded.map(Some).map_err(PrepareError::Image)
+}
+
+impl ClientEndpoint {
+    /// Pulls the missing image of a task that has no allocation yet. Skips an image in a file, and one
+    /// whose name or credentials only an allocation can expand.
+    #[doc(hidden)]
+    pub async fn pull_for(&self, task: &Task) -> Result<(), PrepareError> {
+        let mut config = task.config.clone().unwrap_or_default();
+        config.retain(|key, _| PULL_KEYS.contains(&key.as_str()));
+        let reference = image_pin::image_of(task).and_then(|it| it.parse::<Reference>().ok());
+        let has_variable = config.values().any(|it| it.to_string().contains("${"));
+        let Some(reference) =
+            reference.filter(|it| it.host_path().is_none() && !has_variable && !task.is_built_in())
+        else {
+            return Ok(());
+        };
+        let plan =
+            self.client.drivers.get(&task.driver)?.plan_unrestricted(&TaskConfig { config })?;
+        let Some(mut wanted) = plan.image else { return Ok(()) };
+        wanted.force_pull &= self.images().is_some_and(|store| store.get(&reference).is_none());
+        Box::pin(ensure_for(&self.client, task, true, &wanted, drop)).await.map(drop)
+    }
 }
 
 /// Provides the images that `plan` mounts. They stay in the store for as long as `own`.
@@ -107,6 +142,20 @@ async fn ensure(
     requirement: &ImageRequirement,
     emit: impl Fn(TaskEventKind),
 ) -> Result<Image, PrepareError> {
+    // With automatic updates, a restart must not bypass the snapshot and the rollback.
+    let keeps_image =
+        project::is_project(job) || stead_model::update_policy::is_automatic(job, group, task);
+    ensure_for(client, task, keeps_image, requirement, emit).await
+}
+
+/// Like [`ensure`]. With `keeps_image`, a tag has the image that it last had on this node.
+async fn ensure_for(
+    client: &ClientContext,
+    task: &Task,
+    keeps_image: bool,
+    requirement: &ImageRequirement,
+    emit: impl Fn(TaskEventKind),
+) -> Result<Image, PrepareError> {
     let image = || requirement.reference.clone();
     let store = client.images.as_ref().ok_or_else(|| PrepareError::NoStore(image()))?;
     let reference: Reference = (requirement.reference.parse())
@@ -121,9 +170,6 @@ async fn ensure(
     if is_podman && let Some(image) = built_by_podman(store, &requirement.reference) {
         return Ok(image);
     }
-    // With automatic updates, a restart must not bypass the snapshot and the rollback.
-    let keeps_image =
-        project::is_project(job) || stead_model::update_policy::is_automatic(job, group, task);
     let is_latest = reference.is_latest() && !is_podman && !keeps_image;
     let request = Request::new(reference).for_platform(platform);
     let stored = store.find_pinned(&request).await.map_err(PrepareError::Image)?;
