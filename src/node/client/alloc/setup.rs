@@ -20,6 +20,7 @@ use crate::journal::{AllocRow, Entry};
 use crate::task::env::identity;
 use crate::task::interpolate::Interpolator;
 use crate::task::prepare::TaskSandbox;
+use crate::task::{kept_layer, stray_files};
 use crate::volume;
 
 /// Creates the directory and the network concurrently, and journals them before they are used.
@@ -275,7 +276,9 @@ pub(super) async fn tear_down(
     let group = row.alloc.group().cloned().unwrap_or_default();
     let private = client.private_dir(&row.alloc.id);
     let layers = client.task_state_dir(row.alloc.id.as_str(), stead_driver::layer::LAYERS);
-    let layers = (!crate::task::kept_layer::is_passed_on(&row.alloc)).then_some(layers);
+    let is_spent = !kept_layer::is_passed_on(&row.alloc)
+        && stray_files::keep(&client, &row.alloc).await.is_ok();
+    let layers = is_spent.then_some(layers);
     let unmounted = blocking(move || {
         // The removal of the allocation tries again.
         drop(layers.as_deref().map(remove_tree::remove));
@@ -309,6 +312,10 @@ pub(super) async fn remove(
     let mut failures = tear_down(Arc::clone(&client), row, dir.clone()).await;
     // Most allocations have no lease, and the next boot removes a remaining one.
     drop(std::fs::remove_dir_all(stead_driver::fence::lease_dir(id.as_str())));
+    if let Err(failure) = stray_files::keep(&client, &alloc).await {
+        failures.push(failure);
+        return failures;
+    }
     if super::retain::is_marked(&client, &id) {
         let released = blocking(move || {
             dir.unmount_all().map_err(|error| error::chain(&error))?;

@@ -91,6 +91,19 @@ pub(super) async fn inherit(
     moved.map_err(|source| PrepareError::Write { path, source })
 }
 
+/// Moves the data in the layer of a stopped predecessor to the trash, once [`inherit`] has left it.
+pub(super) async fn retire_predecessor(client: &ClientContext, alloc: &Allocation, task: &str) {
+    let old = client.projects.predecessor(alloc).filter(|old| {
+        is_passed_on(old)
+            && (old.next_allocation.is_empty() || old.next_allocation == alloc.id)
+            && client.disks.allocs().get(&old.id).is_some_and(|it| it.snapshot.borrow().ended)
+    });
+    if let Some(old) = old {
+        // The removal of the allocation tries again.
+        drop(super::stray_files::keep_layer(client, &old, task).await);
+    }
+}
+
 /// Gives a container without changed files the layer that a restore has left for it.
 pub(super) async fn adopt_restored(
     client: &ClientContext,
@@ -121,7 +134,7 @@ pub(crate) fn awaited_images(client: &ClientContext) -> Vec<Image> {
     images
 }
 
-fn image_of(client: &ClientContext, alloc: &Allocation, task: &str) -> Option<Image> {
+pub(super) fn image_of(client: &ClientContext, alloc: &Allocation, task: &str) -> Option<Image> {
     let state = client.task_state_dir(alloc.id.as_str(), task);
     let store = client.images.as_ref().filter(|_| keeps_containers(alloc) || has_slept(&state))?;
     let id = std::fs::read_to_string(layer::dir(&state).join(IMAGE_FILE)).ok()?;

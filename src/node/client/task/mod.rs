@@ -39,5 +39,6 @@ mod project;
 pub mod restart;
 pub(crate) mod runner;
 pub mod signal;
+pub(crate) mod stray_files;
 
 pub(crate) use background::{kill_until_exit, reattach};

@@ -1,5 +1,7 @@
 //! Changes the state of a project's container on the operator's request.
 
+use std::sync::Arc;
+
 use nix::sys::signal::Signal;
 use stead_driver::{TaskHandle, layer, logs};
 use stead_model::allocation::TaskPhase;
@@ -19,7 +21,7 @@ use crate::task::event::TaskEventKind;
 use crate::task::lifecycle::{LifecycleConfig, RestartDrain, ShutdownDelay};
 use crate::task::policy::{lifecycle_config, restart_drain};
 use crate::task::restart::ExitReason;
-use crate::task::signal;
+use crate::task::{signal, stray_files};
 
 const MAX_STOP_TIMEOUT: Nanos = Nanos::from_secs(24 * 3600);
 const NOT_RUNNING: &str = "the container is not running";
@@ -200,8 +202,11 @@ impl Runner {
         let log_dir = AllocDir::new(&self.client.settings.alloc_dir, id).logs();
         let delete =
             move || remove_tree::remove(&layer).and_then(|()| logs::remove(&log_dir, &task));
+        let (client, alloc, task) =
+            (Arc::clone(&self.client), Arc::clone(&self.alloc), self.task.clone());
         async move {
-            let deleted = blocking(delete).await;
+            let kept = stray_files::keep_layer(&client, &alloc, &task).await;
+            let deleted = blocking(move || kept.and_then(|()| delete())).await;
             deleted.map_err(|cause| conflict(format!("failed to remove the container: {cause}")))
         }
     }

@@ -80,6 +80,7 @@ impl Runner {
                     kept_layer::inherit(&client, task_ref, ready.image.as_ref()).await?;
                     kept_layer::keep(&ready.context.dirs.state, ready.image.as_ref())?;
                     kept_layer::adopt_restored(&client, &alloc, &task).await?;
+                    kept_layer::retire_predecessor(&client, &alloc, &task).await;
                 }
                 if is_held {
                     return Ok(ready);
