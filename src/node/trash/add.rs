@@ -104,7 +104,13 @@ impl Claim<'_> {
             }
             return Err(error);
         }
-        self.record.entry.size_bytes = disk::measure(self.record.data()).unwrap_or_default();
+        let data = self.record.data();
+        let size = if Record::index(data).exists() {
+            disk::usage(&[data]).map(|it| it.total)
+        } else {
+            disk::measure(data)
+        };
+        self.record.entry.size_bytes = size.unwrap_or_default();
         let free_bytes = quota::space(self.record.parent()).ok().map(|it| it.available);
         let standing = Standing { free_bytes, ..Standing::default() };
         self.trash.state().standings.insert(self.record.entry.id.clone(), standing);

@@ -1,5 +1,6 @@
 //! The file operations of the trash. None of them enters another mount.
 
+use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -29,6 +30,40 @@ pub fn measure(path: &Path) -> io::Result<u64> {
         Ok(())
     })?;
     Ok(total)
+}
+
+/// The disk space of some trees.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Usage {
+    /// The bytes that a copy needs.
+    pub total: u64,
+    /// The bytes that a deletion frees.
+    pub exclusive: u64,
+    /// Whether a file has a hard link elsewhere.
+    pub is_shared: bool,
+}
+
+/// Like [`measure`], for trees that may share files with others.
+#[doc(hidden)]
+pub fn usage(paths: &[&Path]) -> io::Result<Usage> {
+    let (mut usage, mut unseen_links) = (Usage::default(), HashMap::new());
+    for path in paths {
+        Entry::root(&path.canonicalize()?)?.walk(&mut |_, entry| {
+            let unseen = unseen_links.remove(&entry.id()).unwrap_or_else(|| {
+                usage.total += entry.allocated();
+                if entry.meta.is_dir() { 1 } else { entry.meta.nlink() }
+            });
+            if unseen > 1 {
+                unseen_links.insert(entry.id(), unseen - 1);
+            } else {
+                usage.exclusive += entry.allocated();
+            }
+            Ok(())
+        })?;
+    }
+    Ok(Usage { is_shared: !unseen_links.is_empty(), ..usage })
 }
 
 /// Returns whether a file or a directory has no content.

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use stead_model::trash::TrashEntry;
 use stead_sys::quota;
 
 use crate::mounted::Mounted;
@@ -53,6 +54,18 @@ impl Trash {
     /// Returns the space that [`Self::make_room_up_to`] can free.
     pub fn evictable_bytes(&self, dir: &Path, limit: Worth) -> u64 {
         size(&self.evictable(dir, limit))
+    }
+
+    /// Deletes the unused snapshots of `volume`, for as long as `data` shares files with any.
+    #[doc(hidden)]
+    pub fn evict_sharing(&self, volume: &TrashEntry, data: &Path) {
+        let is_shared = |data: &Path| disk::usage(&[data]).is_ok_and(|it| it.is_shared);
+        let mut records = self.evictable(data, Worth::Snapshot);
+        records.retain(|it| {
+            (&it.entry.namespace, &it.entry.name) == (&volume.namespace, &volume.name)
+                && is_shared(it.data())
+        });
+        self.evict_while(&records, || is_shared(data));
     }
 
     /// Deletes entries if that ends a shortage, or at least doubles the free space.
@@ -118,5 +131,11 @@ fn size(records: &[Record]) -> u64 {
         0 => disk::measure(record.data()).unwrap_or_default(),
         bytes => bytes,
     };
-    records.iter().map(size).fold(0, u64::saturating_add)
+    let (linked, others): (Vec<_>, Vec<_>) =
+        records.iter().partition(|it| Record::index(it.data()).exists());
+    let linked: Vec<&Path> = linked.into_iter().map(Record::data).collect();
+    others
+        .into_iter()
+        .map(size)
+        .fold(disk::usage(&linked).unwrap_or_default().exclusive, u64::saturating_add)
 }

@@ -66,6 +66,13 @@ impl Record {
         data.with_extension("attachment")
     }
 
+    /// Returns the path of the index of a snapshot at `data`, which is deleted with it. Data with an
+    /// index may share files with other snapshots through hard links, so no task may write it.
+    #[doc(hidden)]
+    pub fn index(data: &Path) -> PathBuf {
+        data.with_extension("index")
+    }
+
     fn partial(&self) -> PathBuf {
         self.data().with_extension("partial")
     }

@@ -25,6 +25,7 @@ impl Claim<'_> {
             drop(quota::set_limit(&partial, 0));
         }
         disk::remove(&Record::attachment(record.data()))?;
+        disk::remove(&Record::index(record.data()))?;
         disk::remove(&partial)
     }
 

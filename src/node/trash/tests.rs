@@ -144,3 +144,24 @@ proptest! {
         prop_assert_eq!(trash.evicted(), free);
     }
 }
+
+#[test]
+fn shared_files_count_once_and_only_if_all_their_links_give_way() {
+    let (dir, trash) = open();
+    let (file, staged) = (dir.path().join("file"), dir.path().join("staged"));
+    let entry = TrashEntry { is_snapshot: true, ..TrashEntry::default() };
+    fs::write(&file, vec![1; 1 << 20]).unwrap();
+    let link =
+        |data: &Path| fs::write(Record::index(data), "").and_then(|()| fs::hard_link(&file, data));
+    let record = Record { entry, ..Record::default() };
+    for _ in 0..2 {
+        trash.put_with(&record, None, link).unwrap();
+    }
+    assert_eq!(trash.evictable_bytes(dir.path(), Worth::Snapshot), 0);
+    fs::remove_file(&file).unwrap();
+    assert_eq!(trash.evictable_bytes(dir.path(), Worth::Snapshot) >> 20, 1);
+    fs::hard_link(trash.list()[0].data(), &staged).unwrap();
+    trash.evict_sharing(&record.entry, &staged);
+    assert_eq!(trash.evicted().len(), 2);
+    assert!(!disk::usage(&[&staged]).unwrap().is_shared);
+}

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use stead_testkit::lab::{Agent, eventually};
 use stead_testkit::require_root;
 
@@ -340,6 +340,30 @@ fn an_image_that_an_allocation_uses_stays() {
 }
 
 #[test]
+fn a_kept_image_is_selected_by_digest_after_its_tag_has_moved() {
+    let Some(registry) = Registry::start(None) else { return };
+    let mut agent = agent(&registry.host);
+    let call = |agent: &Agent, request: Value| {
+        let body = json!({"images": request}).to_string();
+        let events = agent.ok(&["operator", "api", "-X", "PUT", "/v1/client/backup/images", &body]);
+        serde_json::from_str::<Value>(events.trim().lines().last().unwrap()).unwrap()
+    };
+    let pull = |name: &str| json!({"pull": {"Driver": "docker", "Config": {"image": name}}});
+    let (name, id) = (push(&registry, &busybox(), agent.dir(), "app:1", &[]), busybox().id());
+    assert_eq!(call(&agent, pull(&name)), json!({"done": null}));
+    assert_eq!(call(&agent, pull(&format!("{name}0")))["failed"]["kind"], "conflict");
+    let other = Layer::new().file("other", "other", 0o644).end(Compression::Gzip);
+    push(&registry, &TestImage::new(vec![other]), &agent.dir().join("other"), "app:1", &[]);
+    agent.ok(&["image", "pull", &name]);
+    call(&agent, json!({"keep": [id]}));
+    agent.kill();
+    agent.launch();
+    let digest = call(&agent, json!({"pin": [{"Reference": name}, id]}));
+    let pinned = format!("{name}@{}", digest["done"].as_str().unwrap());
+    assert_eq!(call(&agent, json!({"ids": [{"Reference": pinned}, {}]}))["done"], json!([id, ""]));
+}
+
+#[test]
 fn archives_and_directories_are_loaded() {
     if !require_root() {
         return;
@@ -355,7 +379,15 @@ fn archives_and_directories_are_loaded() {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(&fs::read(&oci).unwrap()).unwrap();
     fs::write(&zipped, encoder.finish().unwrap()).unwrap();
-    let collect_garbage = |agent: &Agent| drop(agent.ok(&["image", "gc"]));
+    let collect_garbage = |agent: &Agent| {
+        // No pull would bring a loaded image back, so it stays while it has a name.
+        let has_name = !agent.ok(&["image", "list"]).contains("<none>");
+        agent.ok(&["image", "gc"]);
+        assert_eq!(images(agent).len(), usize::from(has_name));
+        if has_name {
+            agent.ok(&["image", "remove", &image.id()[7..19]]);
+        }
+    };
     let loaded = agent.ok(&["image", "load", &docker]);
     assert!(loaded.contains("docker.io/team/app:2") && loaded.contains("2 layers"), "{loaded}");
     collect_garbage(&agent);

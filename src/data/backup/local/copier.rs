@@ -70,6 +70,21 @@ pub enum Request {
     Guard(Vec<PathBuf>),
 }
 
+/// A volume of a snapshot.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Source {
+    pub pair: Pair,
+    /// An earlier snapshot whose unchanged files the copy shares. No task may get it meanwhile.
+    pub base: Option<PathBuf>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Message {
+    Request(Request),
+    Snapshot(Vec<Source>),
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 enum Response {
     Progress { done: u64, total: u64 },
@@ -113,6 +128,23 @@ impl Copier {
     pub async fn call(
         &mut self,
         request: &Request,
+        on_progress: impl FnMut(u64, u64) + Send,
+    ) -> io::Result<Results> {
+        self.send(request, on_progress).await
+    }
+
+    /// Like [`Request::Begin`], for copies with an index. Skips those that an earlier child has begun.
+    pub(crate) async fn begin_snapshot(
+        &mut self,
+        sources: &[Source],
+        on_progress: impl FnMut(u64, u64) + Send,
+    ) -> io::Result<Results> {
+        self.send(&sources, on_progress).await
+    }
+
+    async fn send(
+        &mut self,
+        request: &(impl Serialize + Sync),
         mut on_progress: impl FnMut(u64, u64) + Send,
     ) -> io::Result<Results> {
         let line = serde_json::to_string(request)? + "\n";
@@ -136,8 +168,8 @@ pub fn main() -> ExitCode {
     }
     let mut frozen = Vec::new();
     for line in io::stdin().lock().lines().map_while(Result::ok) {
-        let Ok(request) = serde_json::from_str::<Request>(&line) else { break };
-        if let Request::Guard(files) = &request {
+        let Ok(request) = serde_json::from_str::<Message>(&line) else { break };
+        if let Message::Request(Request::Guard(files)) = &request {
             frozen.clone_from(files);
         }
         if requests.send(request).is_err() {
@@ -158,26 +190,27 @@ struct Work {
     pair: Pair,
     mirror: Mirror,
     total: u64,
+    has_index: bool,
+    /// Whether only the last pass is left.
+    is_warm: bool,
 }
 
-fn serve(requests: &mpsc::Receiver<Request>) {
+fn serve(requests: &mpsc::Receiver<Message>) {
     let mut works: Vec<Result<Work, String>> = Vec::new();
     for request in requests {
         match request {
-            Request::Begin(pairs) => {
-                works = pairs.into_iter().map(Work::open).collect();
-                let started = clock::monotonic();
-                advance(&mut works, |work| work.check_space().and_then(|()| work.pass(false)));
-                if started.elapsed() > SHORT_PASS {
-                    advance(&mut works, |work| work.pass(false));
-                }
+            Message::Request(Request::Begin(pairs)) => {
+                works = begin(pairs.into_iter().map(Work::open).collect());
             }
-            Request::Finish => advance(&mut works, |work| work.pass(true)),
-            Request::Replace(pair) => {
+            Message::Snapshot(sources) => {
+                works = begin(sources.into_iter().map(Work::resume).collect());
+            }
+            Message::Request(Request::Finish) => advance(&mut works, |work| work.pass(true)),
+            Message::Request(Request::Replace(pair)) => {
                 works = vec![Work::open(pair)];
                 advance(&mut works, Work::replace);
             }
-            Request::Guard(files) => {
+            Message::Request(Request::Guard(files)) => {
                 respond(&Response::Done(Vec::new()));
                 thaw_when_overdue(&files, requests);
                 continue;
@@ -195,8 +228,18 @@ fn serve(requests: &mpsc::Receiver<Request>) {
     }
 }
 
+/// Runs the passes before the last one.
+fn begin(mut works: Vec<Result<Work, String>>) -> Vec<Result<Work, String>> {
+    let started = clock::monotonic();
+    advance(&mut works, |work| work.check_space().and_then(|()| work.pass(false)));
+    if started.elapsed() > SHORT_PASS {
+        advance(&mut works, |work| work.pass(false));
+    }
+    works
+}
+
 /// Enforces the time limit of [`Copier::guard`], whose child gets no further request.
-fn thaw_when_overdue(files: &[PathBuf], requests: &mpsc::Receiver<Request>) {
+fn thaw_when_overdue(files: &[PathBuf], requests: &mpsc::Receiver<Message>) {
     let limit = std::env::var(LIMIT_VARIABLE).ok().and_then(|text| text.parse().ok());
     let Some(mut wait) = limit.map(Duration::from_millis) else { return };
     while matches!(requests.recv_timeout(wait), Err(mpsc::RecvTimeoutError::Timeout)) {
@@ -224,9 +267,20 @@ impl Work {
     fn open(pair: Pair) -> Result<Self, String> {
         let opened = Mirror::open(&pair.from, &pair.to, pair.keep.clone());
         match opened.and_then(|mirror| Ok((mirror.measure()?, mirror))) {
-            Ok((total, mirror)) => Ok(Self { pair, mirror, total }),
+            Ok((total, mirror)) => {
+                Ok(Self { pair, mirror, total, has_index: false, is_warm: false })
+            }
             Err(error) => Err(failure(&pair, &error)),
         }
+    }
+
+    fn resume(Source { pair, base }: Source) -> Result<Self, String> {
+        let failed = |error| failure(&pair, &error);
+        let mut mirror = Mirror::open(&pair.from, &pair.to, pair.keep.clone()).map_err(failed)?;
+        let is_warm = mirror.resume(&pair.to, base.as_deref());
+        // A pass checks the free space too, which is enough for a difference.
+        let total = if is_warm || base.is_some() { 0 } else { mirror.measure().map_err(failed)? };
+        Ok(Self { pair, mirror, total, has_index: true, is_warm })
     }
 
     fn needed_bytes(&self) -> u64 {
@@ -238,6 +292,9 @@ impl Work {
     }
 
     fn pass(&mut self, is_last: bool) -> io::Result<()> {
+        if self.is_warm && !is_last {
+            return Ok(());
+        }
         let (dir, total) = (self.pair.to.parent().unwrap_or(&self.pair.to), self.total);
         let (mut done, mut checked) = (0, 0);
         self.mirror.pass(is_last, &mut |bytes| {
@@ -248,7 +305,8 @@ impl Work {
             checked = done;
             respond(&Response::Progress { done: done.min(total), total });
             check_space(dir, 0)
-        })
+        })?;
+        if self.has_index { self.mirror.save_index(&self.pair.to, is_last) } else { Ok(()) }
     }
 
     fn replace(&mut self) -> io::Result<()> {
@@ -256,11 +314,6 @@ impl Work {
         self.mirror.pass(true, &mut |_| Ok(()))?;
         super::paths::sync(&self.pair.to)
     }
-}
-
-/// Returns the disk space that a copy needs, or 0 if it would fail. Blocks.
-pub(crate) fn needed_bytes(pair: Pair) -> u64 {
-    Work::open(pair).map_or(0, |work| work.needed_bytes())
 }
 
 /// Returns whether the failure of a copy comes from [`check_space`].

@@ -47,11 +47,16 @@ pub(crate) fn clear(dir: &Entry, path: &Path, kept: Kept<'_>) -> io::Result<()> 
     dir.names()?.iter().try_for_each(|name| remove(dir, name, &path.join(name), kept))
 }
 
-/// Returns the disk space that a copy of `entry` needs.
-pub(super) fn measure(entry: &Entry, path: &Path, kept: Kept<'_>) -> io::Result<u64> {
+/// Returns the disk space that a copy of `entry` needs, without the files that `is_free` selects.
+pub(super) fn measure(
+    entry: &Entry,
+    path: &Path,
+    kept: Kept<'_>,
+    is_free: &dyn Fn(&Entry) -> bool,
+) -> io::Result<u64> {
     let (meta, bytes) = (&entry.meta, entry.allocated());
     if !meta.is_dir() {
-        return Ok(bytes);
+        return Ok(if is_free(entry) { 0 } else { bytes });
     }
     check_depth(path)?;
     let mut total = bytes;
@@ -61,7 +66,7 @@ pub(super) fn measure(entry: &Entry, path: &Path, kept: Kept<'_>) -> io::Result<
             && !kept.contains(&path)
         {
             let links = if child.meta.is_dir() { 1 } else { child.meta.nlink().max(1) };
-            total = total.saturating_add(measure(&child, &path, kept)? / links);
+            total = total.saturating_add(measure(&child, &path, kept, is_free)? / links);
         }
     }
     Ok(total)

@@ -16,7 +16,7 @@ pub(crate) mod host_files;
 pub mod inventory;
 pub(crate) mod kernel;
 pub mod links;
-mod mirror;
+pub(crate) mod mirror;
 pub(crate) mod nested;
 pub(crate) mod patch;
 pub mod paths;

@@ -92,7 +92,9 @@ impl Changes {
 
     /// Returns the disk space of the entries that `root` has.
     pub(crate) fn size_in(&self, root: &Path) -> u64 {
-        let size = |path: &Path| entries::measure(&Entry::root(root)?.open(path)?, path, Kept(&[]));
+        let size = |path: &Path| {
+            entries::measure(&Entry::root(root)?.open(path)?, path, Kept(&[]), &|_| false)
+        };
         self.entries.iter().filter_map(|path| size(path.as_ref()).ok()).sum()
     }
 

@@ -103,6 +103,15 @@ pub(crate) fn of_instance(job: &Job, group: &TaskGroup, index: u64, purpose: Pur
     uses
 }
 
+/// Gives the mounts of each task the options that it has in a `newer` definition.
+pub(crate) fn adopt_options(older: &mut [Use], newer: &[Use]) {
+    for old in older {
+        if let Some(new) = newer.iter().find(|it| it.job == old.job && it.task == old.task) {
+            old.options.clone_from(&new.options);
+        }
+    }
+}
+
 /// Returns the [`Use::task`] that identifies a task within its job.
 pub(crate) fn task_key(group: &str, task: &str) -> String {
     format!("{group}/{task}")

@@ -1,6 +1,7 @@
 //! Dynamic and named host volumes: their API, placement, plugins, size limits and recovery.
 
 mod api;
+mod changes;
 mod limits;
 mod missing;
 mod named;

@@ -24,19 +24,19 @@ delete) umount $dir; rmdir $dir ;;
 esac
 "#;
 
-fn list(agent: &Agent) -> Vec<Value> {
+pub(super) fn list(agent: &Agent) -> Vec<Value> {
     serde_json::from_str(&agent.ok(&["trash", "list", "-json"])).unwrap()
 }
 
-fn location(entry: &Value) -> &Path {
+pub(super) fn location(entry: &Value) -> &Path {
     Path::new(entry["Location"].as_str().unwrap())
 }
 
-fn read(dir: &Path) -> String {
+pub(super) fn read(dir: &Path) -> String {
     fs::read_to_string(dir.join("file")).unwrap()
 }
 
-fn contents(agent: &Agent) -> Vec<String> {
+pub(super) fn contents(agent: &Agent) -> Vec<String> {
     list(agent).iter().map(|entry| read(location(entry))).collect()
 }
 
@@ -44,21 +44,21 @@ fn newest(agent: &Agent) -> String {
     list(agent).last().unwrap()["ID"].as_str().unwrap().to_owned()
 }
 
-fn create(agent: &Agent, name: &str, plugin: &str, text: &str) -> PathBuf {
+pub(super) fn create(agent: &Agent, name: &str, plugin: &str, text: &str) -> PathBuf {
     agent.ok(&["volume", "create", &spec(agent, name, plugin, "")]);
     let path = volume(agent, name, "ready").path;
     fs::write(path.join("file"), text).unwrap();
     path
 }
 
-fn mount_disk(dir: &Path) -> Unmount {
+pub(super) fn mount_disk(dir: &Path) -> Unmount {
     fs::create_dir_all(dir).unwrap();
     mount(Some("tmpfs"), dir, Some("tmpfs"), MsFlags::empty(), Some("size=20m,mode=700")).unwrap();
     Unmount(dir.to_owned())
 }
 
 /// Sends a request of the leader to the node, and returns its result.
-fn call(agent: &Agent, name: &str, arguments: &Value) -> Value {
+pub(super) fn call(agent: &Agent, name: &str, arguments: &Value) -> Value {
     let (path, body) =
         (format!("/v1/client/backup/{name}"), json!({name.replace('-', ""): arguments}));
     let events = agent.ok(&["operator", "api", "-X", "PUT", &path, &body.to_string()]);
@@ -176,7 +176,7 @@ fn a_short_disk_loses_its_oldest_entry_with_an_alert() {
 }
 
 /// Runs a project whose service has the volume `shared`, and returns the output.
-fn up(agent: &Agent, project: &str, options: &str) -> String {
+pub(super) fn up(agent: &Agent, project: &str, options: &str) -> String {
     let text = format!(
         "services:\n  app:\n    image: app:1\n    command: [sleep 999]\n    network_mode: none\n    \
          stop_signal: SIGKILL\n    volumes: [\"data:/d\"]\nvolumes: {{data: {{name: shared, {options}}}}}\n"

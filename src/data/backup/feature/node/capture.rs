@@ -18,7 +18,7 @@ use super::survey::{self, Survey};
 use super::{Local, MOVE_HOLD_PREFIX, failed};
 use crate::Session;
 use crate::feature::Backups;
-use crate::local::copier::{Copier, Pair, Request, Results};
+use crate::local::copier::{Copier, Request, Results};
 use crate::local::{freezer, fs_snapshot, inventory};
 
 /// Longest time for which tasks are frozen.
@@ -40,33 +40,18 @@ pub struct PauseLimit {
     pub hint: &'static str,
 }
 
-/// The result of a capture.
-#[derive(Debug)]
-pub(super) struct Captured {
-    /// One for each entry.
-    pub results: Results,
-}
-
-/// Copies each entry's volume to its staging path.
-pub(super) async fn capture(
+/// Makes the copies of a snapshot exact. `time` limits the pause.
+pub(super) async fn finish(
     local: &Local<'_>,
     survey: &Survey,
     entries: &[Entry],
-    label: &str,
-) -> NodeApiResult<Captured> {
-    let pair = |it: &Entry| Pair { from: it.path.clone(), to: it.staged(), keep: it.keep.clone() };
-    let mut copier = Copier::start().map_err(failed("start the copy process"))?;
-    let request = Request::Begin(entries.iter().map(pair).collect());
-    let results = copier.call(&request, local.phase(format!("copying {label}"))).await;
-    let results = results.map_err(failed("copy the data"))?;
-    if results.iter().all(Result::is_err) {
-        return Ok(Captured { results });
-    }
-    let remaining = entries.iter().zip(&results).filter(|(_, result)| result.is_ok());
-    let entries: Vec<&Entry> = remaining.map(|(entry, _)| entry).collect();
+    copier: &mut Copier,
+    time: Duration,
+) -> NodeApiResult<Results> {
+    let entries: Vec<&Entry> = entries.iter().collect();
     let finish =
         async { copier.call(&Request::Finish, |_, _| {}).await.map_err(failed("copy the data")) };
-    Ok(Captured { results: paused(local, survey, &entries, finish).await?.0 })
+    Ok(paused(local, survey, &entries, time, finish).await?.0)
 }
 
 /// Has the worker stage the changes of its capture. Returns the pause, if a task was running.
@@ -77,7 +62,7 @@ pub(super) async fn stage(
     session: &mut Session,
 ) -> NodeApiResult<Option<Duration>> {
     let stage = async { Ok(session.stage_capture().await?) };
-    Ok(paused(local, survey, entries, stage).await?.1)
+    Ok(paused(local, survey, entries, MAX_PAUSE, stage).await?.1)
 }
 
 /// Destroys the file system snapshot in a work directory, if the worker took one.
@@ -93,6 +78,7 @@ async fn paused<T>(
     local: &Local<'_>,
     survey: &Survey,
     entries: &[&Entry],
+    time: Duration,
     work: impl Future<Output = NodeApiResult<T>>,
 ) -> NodeApiResult<(T, Option<Duration>)> {
     let mut paths: Vec<PathBuf> = entries.iter().flat_map(|it| it.aliases.clone()).collect();
@@ -108,7 +94,7 @@ async fn paused<T>(
     paths.dedup();
     let hint = "free some disk space, exclude the files that change, replace them with a dump, or \
                 set the job's meta `stead_backup = \"live\"` to read them without a pause";
-    hold_and_freeze(local, paths, &parents, PauseLimit { time: MAX_PAUSE, hint }, work).await
+    hold_and_freeze(local, paths, &parents, PauseLimit { time, hint }, work).await
 }
 
 /// Runs `work` while no task can write the `real` paths, which tasks also mount as `aliases`. Returns

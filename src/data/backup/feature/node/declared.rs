@@ -2,7 +2,7 @@
 
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_image::HOST_PATHS_ATTRIBUTE;
-use stead_model::{Node, project};
+use stead_model::{Job, Node, project};
 
 use crate::feature::Backups;
 use crate::feature::leader::{former, project_files};
@@ -12,7 +12,7 @@ use crate::placement::may_have_binds;
 
 /// Returns the mounts of all jobs that may have data on `node`, and the files of projects.
 pub(super) fn declared(cx: &Backups, node: &Node) -> Vec<Use> {
-    declared_for(cx, node, Purpose::Backup)
+    declared_for(cx, node, Purpose::Backup, None)
 }
 
 /// Like [`declared`], with the mounts of removed jobs. A job that exists decides on a shared source.
@@ -28,13 +28,26 @@ pub(super) fn with_former(cx: &Backups, node: &Node) -> NodeApiResult<Vec<Use>> 
     Ok([current, former].concat())
 }
 
-/// Like [`declared`], with the options that apply to `purpose`.
-pub(super) fn declared_for(cx: &Backups, node: &Node, purpose: Purpose) -> Vec<Use> {
+/// Returns the mounts for a snapshot, with those of the `admitted` jobs, whose exclusions prevail.
+pub(super) fn for_snapshot(cx: &Backups, node: &Node, admitted: &[Job]) -> Vec<Use> {
+    let [mut stored, new] =
+        [None, Some(admitted)].map(|jobs| declared_for(cx, node, Purpose::Snapshot, jobs));
+    uses::adopt_options(&mut stored, &new);
+    [new, stored].concat()
+}
+
+/// Like [`declared`], with the options that apply to `purpose`. `jobs` replace the stored ones.
+fn declared_for(cx: &Backups, node: &Node, purpose: Purpose, jobs: Option<&[Job]>) -> Vec<Use> {
     let Some(server) = &cx.server else { return Vec::new() };
     let store = stead_feature::Store(server.clone());
     let (state, mut all) = (server.state(), Vec::new());
+    let jobs: Vec<&Job> = match jobs {
+        Some(jobs) => jobs.iter().collect(),
+        None => state.jobs().map(AsRef::as_ref).collect(),
+    };
     // A one-off container never starts again, and its node reports it while it runs.
-    for job in state.jobs().filter(|job| job.parent_id.is_empty() && !project::is_one_off(job)) {
+    for job in jobs.into_iter().filter(|job| job.parent_id.is_empty() && !project::is_one_off(job))
+    {
         let is_here = |group| may_have_binds(&state, job, group, node);
         if purpose == Purpose::Backup {
             // The files are on the host on which `compose up` ran, which may be any node.

@@ -1,11 +1,13 @@
 //! Reads the [`Details`] of a node's part of a backup.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use stead_http::node_api::NodeApiResult;
+use stead_model::AllocId;
 use stead_sys::error::split_hint;
 use stead_sys::file_system::FileSystem;
 
@@ -105,4 +107,17 @@ async fn image(local: &Local<'_>, running: &User) -> Option<TaskImage> {
         id: id.to_string(),
         ..written
     })
+}
+
+/// Serves [`super::change::stray_files`].
+pub(super) async fn stray_files(
+    local: &Local<'_>,
+    containers: Vec<(AllocId, String)>,
+) -> BTreeMap<String, String> {
+    let mut found = BTreeMap::new();
+    for (alloc, task) in containers {
+        let path = local.client.stray_file(alloc.as_str(), &task).await;
+        found.extend(path.map(|path| (task, path)));
+    }
+    found
 }

@@ -5,8 +5,10 @@ use serde_json::{Value, json};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_image::{Digest, Image, Reference, Store};
-use stead_sys::error::{Error, ErrorKind};
-use stead_sys::tasks::blocking;
+use stead_model::trash::RETENTION_DAYS;
+use stead_model::{Task, image_pin};
+use stead_sys::error::{Error, ErrorKind, chain};
+use stead_sys::tasks::{blocking, cpu_bound};
 
 use super::{Local, Repository};
 use crate::error::unless_lost;
@@ -33,6 +35,12 @@ pub(crate) enum ImageRequest {
         id: Digest,
     },
     Name(Tag, Digest),
+    /// This and the following are described in [`super::change`]. Version 0.3.0 rejects them.
+    Ids(Vec<Tag>),
+    Pull(Box<Task>),
+    Keep(Vec<Digest>),
+    /// Returns the registry's digest with which the name now selects the image, if it is known.
+    Pin(Tag, Digest),
 }
 
 pub(super) async fn serve(local: &Local<'_>, request: ImageRequest) -> NodeApiResult<Value> {
@@ -60,6 +68,35 @@ pub(super) async fn serve(local: &Local<'_>, request: ImageRequest) -> NodeApiRe
             let mut session = Session::open(&options).await?;
             let fetched = images::fetch(&mut session, store()?, &snapshot, id).await;
             json!(unless_lost(fetched)?.is_some())
+        }
+        ImageRequest::Ids(tags) => {
+            let mut ids = Vec::new();
+            for tag in tags {
+                let found = match optional.zip(tag.request()) {
+                    Some((store, request)) => store.find_pinned(&request).await.ok().flatten(),
+                    None => None,
+                };
+                ids.push(found.map(|it| it.id.to_string()).unwrap_or_default());
+            }
+            json!(ids)
+        }
+        ImageRequest::Pull(task) => {
+            let image = image_pin::image_of(&task).unwrap_or_default();
+            let pulled = local.client.pull_for(&task).await;
+            let pulled = pulled.map_err(|it| format!("failed to pull {image}: {}", chain(&it)));
+            json!(pulled.map_err(|text| fail(ErrorKind::Conflict, text))?)
+        }
+        ImageRequest::Keep(ids) => {
+            for image in ids.into_iter().flat_map(get) {
+                let store = store()?;
+                cpu_bound(|| store.keep(&image, RETENTION_DAYS * 86_400))
+                    .map_err(|it| store_error(&it))?;
+            }
+            Value::Null
+        }
+        ImageRequest::Pin(tag, id) => {
+            let Some(request) = tag.request() else { return Ok(Value::Null) };
+            json!(store()?.pin_image(&request, &get(id)?).await.map_err(|it| store_error(&it))?)
         }
         ImageRequest::Name(tag, id) => {
             tag.set(store()?, get(id)?).await.map_err(|it| store_error(&it))?;

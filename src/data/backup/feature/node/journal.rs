@@ -221,6 +221,7 @@ impl Operation {
     /// Removes the work directories and the holds, and then the record.
     pub(super) async fn remove(mut self, local: &Local<'_>) -> NodeApiResult<()> {
         self.release_reserve(local);
+        local.cx.volumes.warm().remove(&self.id);
         if self.phase != Phase::Disposable {
             self.phase = Phase::Disposable;
             if let Err(error) = self.save(local) {

@@ -32,6 +32,13 @@ fn put_entry(trash: &Trash, operation: &Operation, entry: &Entry) -> io::Result<
     let parent = entry.work_dir.parent().unwrap_or(&entry.work_dir);
     let (near, mut record) =
         (vacate::near(parent).unwrap_or(parent), record(operation, entry, leftover));
+    if Record::index(leftover).exists() && leftover.exists() && !disk::is_empty(leftover)? {
+        return trash.put_with(&record, Some(near), |data| {
+            fs::hard_link(Record::index(leftover), Record::index(data))?;
+            fs::rename(leftover, data)?;
+            fs::File::open(data.with_file_name(""))?.sync_all()
+        });
+    }
     if entry.patch.is_none() || !leftover.exists() {
         return trash.put(&record, leftover, near);
     }

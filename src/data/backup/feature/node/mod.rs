@@ -3,7 +3,7 @@
 //! ```text
 //! remote.rs (leader) ──▶ serve ──▶ survey.rs    the node's volumes and their users
 //!                                  upload.rs    backup: capture.rs or dump.rs, then the worker
-//!                                  stage.rs     snapshot, beside the volume
+//!                                  snapshots.rs snapshot, beside the volume
 //!                                  download.rs  the same from a backup, with destination.rs and patch.rs
 //!                                  swap.rs      swap, undo, commit, and recovery after a crash
 //!                                  trash.rs     list, stage and delete the entries of the trash
@@ -14,6 +14,8 @@
 
 mod allocations;
 mod capture;
+#[doc(hidden)]
+pub mod change;
 mod declared;
 mod describe;
 mod destination;
@@ -28,6 +30,7 @@ mod load;
 mod patch;
 mod protocol;
 mod remote;
+mod snapshots;
 mod space;
 mod spared;
 mod stage;
@@ -38,9 +41,9 @@ mod trash;
 mod upload;
 mod written;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -72,6 +75,7 @@ pub(super) use self::trash::maintain as maintain_trash;
 pub(super) use self::upload::shared_disk;
 pub use self::written::WrittenItem;
 use super::Backups;
+use crate::local::inventory::Volume;
 use crate::local::paths;
 use stead_feature::{decode, fail};
 
@@ -89,9 +93,15 @@ pub(crate) struct Volumes {
     locks: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
     /// Held while tasks are paused.
     pause: tokio::sync::Mutex<()>,
+    /// The IDs of the disposable operations whose copies await their last pass.
+    warm: Mutex<BTreeSet<String>>,
 }
 
 impl Volumes {
+    fn warm(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.warm.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     async fn lock(&self, id: &str) -> OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
@@ -223,7 +233,9 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
             json!(survey::with_allocations(local, uses).await?.items(local))
         }
         Request::Written { job, tasks, uses } => {
-            json!(written::select(&survey::for_snapshot(local, uses).await?.volumes, &job, &tasks))
+            let is_used = |it: &Volume| it.uses.iter().any(|used| used.writes && used.job == job);
+            let survey = survey::for_snapshot(local, uses, &is_used).await?;
+            json!(written::select(&survey.volumes, &job, &tasks))
         }
         Request::Describe { paths, images } => {
             json!(describe::describe(local, paths, images).await?)
@@ -249,11 +261,10 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
             let survey = survey::survey(local, uses).await?;
             json!(Box::pin(test_restore::run(local, &survey, &repository, &id, &items)).await?)
         }
-        Request::Snapshot { id, paths, uses, target } => {
-            let mut survey = survey::for_snapshot(local, uses).await?;
-            survey.exclude_target(target.as_deref());
-            stage::snapshot(local, &survey, &id, &paths).await.map(|()| Value::Null)?
-        }
+        Request::Snapshot { id, selection } => json!(snapshots::take(local, &id, selection).await?),
+        Request::Warm { id, selection } => json!(snapshots::warm(local, &id, selection).await?),
+        Request::Unfit(selection) => json!(snapshots::unfit(local, selection).await?),
+        Request::StrayFiles(all) => json!(describe::stray_files(local, all).await),
         Request::Swap { id, ends_failed_update, .. } => {
             swap::swap(local, &id, ends_failed_update).await.map(|()| Value::Null)?
         }
@@ -275,9 +286,8 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
             trash::empty(local, entries).await.map(|()| Value::Null)?
         }
         Request::Pending => {
-            json!(
-                journal::ids(local).await?.iter().filter(|id| *id != BACKUP_ID).collect::<Vec<_>>()
-            )
+            let ids = journal::ids(local).await?;
+            json!(ids.iter().filter(|id| *id != BACKUP_ID).collect::<Vec<_>>())
         }
     })
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
+use stead_model::AllocId;
 use stead_sys::error::ErrorKind;
 
 use super::BACKUP_ID;
@@ -53,6 +54,15 @@ pub(crate) struct Progress {
     pub done: u64,
     /// Bytes of this step, or 0 if unknown.
     pub total: u64,
+}
+
+/// The volumes of a snapshot.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Selection {
+    pub paths: Vec<String>,
+    /// The repository, if it is a directory.
+    pub target: Option<PathBuf>,
+    pub uses: Vec<Use>,
 }
 
 /// The functions of [`super::remote`] describe each request. `uses` are the mounts in the
@@ -105,11 +115,17 @@ pub(super) enum Request {
     },
     Snapshot {
         id: String,
-        paths: Vec<String>,
-        /// The repository, if it is a directory.
-        target: Option<PathBuf>,
-        uses: Vec<Use>,
+        #[serde(flatten)]
+        selection: Selection,
     },
+    Warm {
+        id: String,
+        #[serde(flatten)]
+        selection: Selection,
+    },
+    Unfit(Selection),
+    /// Each container is the ID of its allocation with the name of its task.
+    StrayFiles(Vec<(AllocId, String)>),
     Swap {
         id: String,
         #[serde(default)]
@@ -170,6 +186,9 @@ impl Request {
             Self::Restore { .. } => "restore",
             Self::TestRestore { .. } => "test-restore",
             Self::Snapshot { .. } => "snapshot",
+            Self::Warm { .. } => "warm",
+            Self::Unfit(_) => "unfit",
+            Self::StrayFiles(_) => "stray-files",
             Self::Swap { .. } => "swap",
             Self::Undo { .. } => "undo",
             Self::Commit { .. } => "commit",
@@ -185,11 +204,13 @@ impl Request {
         match self {
             Self::Inventory { .. } | Self::Probe { .. } | Self::Pending => None,
             Self::Backup { .. } => Some(BACKUP_ID),
+            Self::Unfit(_) | Self::StrayFiles(_) => None,
             Self::Written { .. } | Self::Describe { .. } | Self::Copies => None,
             Self::Download { id, .. }
             | Self::Restore { id, .. }
             | Self::TestRestore { id, .. }
             | Self::Snapshot { id, .. }
+            | Self::Warm { id, .. }
             | Self::Swap { id, .. }
             | Self::LoadDump { id, .. }
             | Self::StageTrash { id, .. }

@@ -16,14 +16,14 @@ use http::Method;
 use serde::de::DeserializeOwned;
 use stead_feature::calls::json_body;
 use stead_feature::fail;
-use stead_http::node_api::NodeApiResult;
+use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::{JobKey, Node};
 use stead_sys::error::{Error, ErrorKind};
 use stead_view::TrashEntry;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _};
 use tokio_util::io::StreamReader;
 
-use super::declared::{declared, declared_for, with_former};
+use super::declared::{declared, with_former};
 use super::download::{Order, Staged};
 use super::protocol::{Event, KINDS, Progress, Repository, Request};
 use super::written::WrittenItem;
@@ -31,8 +31,7 @@ use crate::details::Details;
 use crate::feature::Backups;
 use crate::feature::leader::records::Settings;
 
-use crate::manifest::{Item, JobRef};
-use crate::options::Purpose;
+use crate::manifest::Item;
 
 /// A node that sends no event for this long is considered unreachable.
 const SILENCE_TIMEOUT: Duration = Duration::from_mins(2);
@@ -51,9 +50,7 @@ pub async fn written_by(
     job: &JobKey,
     tasks: &[(String, String)],
 ) -> NodeApiResult<Vec<WrittenItem>> {
-    let job = JobRef { namespace: job.namespace.to_string(), id: job.id.to_string() };
-    let uses = declared_for(cx, node, Purpose::Snapshot);
-    call(cx, node, Request::Written { job, tasks: tasks.to_vec(), uses }, drop).await
+    super::change::written(cx, node, &[], job, tasks).await
 }
 
 /// Returns the places of the node's `items`, and the images of its tasks.
@@ -81,7 +78,7 @@ pub(crate) async fn images<T: DeserializeOwned>(
     request: super::ImageRequest,
 ) -> NodeApiResult<T> {
     call(cx, node, Request::Images(request), drop).await.map_err(|error| {
-        if !error.text.contains("unknown variant") {
+        if !is_unsupported(&error) {
             return error;
         }
         let text = format!("node {} cannot copy images", node.name);
@@ -167,10 +164,7 @@ pub async fn snapshot(
     id: &str,
     host_paths: &[String],
 ) -> NodeApiResult<()> {
-    let (id, paths) = (id.to_owned(), host_paths.to_vec());
-    let target = crate::feature::target_directory(cx)?;
-    let uses = declared_for(cx, node, Purpose::Snapshot);
-    call(cx, node, Request::Snapshot { id, paths, target, uses }, drop).await
+    super::change::snapshot(cx, node, &[], id, host_paths).await
 }
 
 /// Puts the staged data in place once no task uses its volumes. After a failure other than
@@ -267,7 +261,13 @@ pub async fn pending(cx: &Backups, node: &Arc<Node>) -> NodeApiResult<Vec<String
     call(cx, node, Request::Pending, drop).await
 }
 
-async fn call<T: DeserializeOwned>(
+/// Returns whether a node has rejected a request that its version lacks.
+pub(super) fn is_unsupported(error: &NodeApiError) -> bool {
+    ["unknown variant", "invalid request body"].iter().any(|text| error.text.contains(text))
+        && error.kind != ErrorKind::Conflict
+}
+
+pub(super) async fn call<T: DeserializeOwned>(
     cx: &Backups,
     node: &Arc<Node>,
     request: Request,

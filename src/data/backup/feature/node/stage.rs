@@ -1,4 +1,4 @@
-//! Stages a snapshot beside its volumes, and finds the volume that other staged data replaces.
+//! Completes staged data, and finds the volume that it replaces.
 
 use std::path::PathBuf;
 
@@ -14,10 +14,9 @@ use stead_sys::{clock, ids, mount_table};
 
 use super::journal::{Entry, Operation, Phase};
 use super::survey::Survey;
-use super::{Local, capture, failed, swap, trash};
-use crate::local::copier::Pair;
+use super::{Local, failed, swap};
 use crate::local::paths;
-use crate::manifest::{Item, Status};
+use crate::manifest::Item;
 
 /// Characters of a volume's name that the name of its restored copy repeats.
 const MAX_STEM_CHARS: usize = 200;
@@ -45,49 +44,6 @@ pub(super) fn is_nested(inner: &Entry, outer: &Entry) -> bool {
         mount_table::points_under(&outer.path).is_ok_and(|points| !points.iter().any(is_between))
             && !outer.keep.iter().any(|kept| relative.starts_with(kept))
     })
-}
-
-/// Copies the volumes at `host_paths`.
-pub(super) async fn snapshot(
-    local: &Local<'_>,
-    survey: &Survey,
-    id: &str,
-    host_paths: &[String],
-) -> NodeApiResult<()> {
-    if finished(local, id).await?.is_some() {
-        return Ok(());
-    }
-    let mut entries = Vec::new();
-    let selected = survey.volumes.iter().filter(|it| host_paths.contains(&it.item.host_path));
-    // A rollback would discard the host's writes to a volume that tasks only read.
-    for volume in selected.filter(|it| it.uses.is_empty() || it.uses.iter().any(|used| used.writes))
-    {
-        let Item { name, status, reason, excluded, is_file, .. } = &volume.item;
-        if *status == Status::Failed {
-            return Err(fail(ErrorKind::Conflict, format!("failed to copy {name}: {reason}")));
-        }
-        let entry =
-            |path| Entry { path, keep: excluded.clone(), is_file: *is_file, ..Entry::default() };
-        entries.extend(volume.real.clone().map(entry));
-    }
-    entries.sort_by(|one, other| one.path.cmp(&other.path));
-    let mut operation = Operation::new(id);
-    for entry in entries {
-        if !operation.entries.iter().any(|outer| is_nested(&entry, outer)) {
-            operation.add(local, survey, entry).await?;
-        }
-    }
-    if !operation.entries.is_empty() {
-        let pair =
-            |it: &Entry| Pair { from: it.path.clone(), to: it.staged(), keep: it.keep.clone() };
-        operation.reserve(local);
-        trash::make_room(local, operation.entries.iter().map(pair).collect()).await;
-        let captured = capture::capture(local, survey, &operation.entries, "the volumes").await?;
-        if let Some(reason) = captured.results.into_iter().find_map(Result::err) {
-            return Err(fail(ErrorKind::Internal, reason));
-        }
-    }
-    complete(local, operation).await
 }
 
 /// Gives a volume a new identity, and the path at which the node will create it.

@@ -27,6 +27,9 @@ const IO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of the search for nested mounts, which reads all directories of a volume on btrfs.
 const SEARCH_TIMEOUT: Duration = Duration::from_mins(30);
 
+/// Selects the volumes that are searched for mounts and subvolumes.
+type Searches<'a> = &'a (dyn Fn(&Volume) -> bool + Sync);
+
 /// A running task with its mounts.
 #[derive(Debug)]
 pub struct Mounted {
@@ -133,7 +136,7 @@ async fn with_slept(
 
 /// Combines the node's volumes, the mounts of its tasks, and the mounts in `uses`.
 pub(super) async fn survey(local: &Local<'_>, uses: Vec<Use>) -> NodeApiResult<Survey> {
-    take(local, uses, Purpose::Backup).await
+    take(local, uses, Purpose::Backup, &|_| local.finds_nested).await
 }
 
 /// Like [`survey`], with the slots for the data of allocations.
@@ -145,11 +148,20 @@ pub(super) async fn with_allocations(local: &Local<'_>, uses: Vec<Use>) -> NodeA
 }
 
 /// Like [`survey`], with the exclusions of update snapshots instead of those of backups.
-pub(super) async fn for_snapshot(local: &Local<'_>, uses: Vec<Use>) -> NodeApiResult<Survey> {
-    take(local, uses, Purpose::Snapshot).await
+pub(super) async fn for_snapshot(
+    local: &Local<'_>,
+    uses: Vec<Use>,
+    searches: Searches<'_>,
+) -> NodeApiResult<Survey> {
+    take(local, uses, Purpose::Snapshot, searches).await
 }
 
-async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeApiResult<Survey> {
+async fn take(
+    local: &Local<'_>,
+    mut uses: Vec<Use>,
+    purpose: Purpose,
+    searches: Searches<'_>,
+) -> NodeApiResult<Survey> {
     let mut read_only = Vec::new();
     let (dynamic, volumes_dir) = local.client.dynamic_volumes().await;
     let mut volumes: Vec<Volume> = dynamic.into_iter().map(of_dynamic).collect();
@@ -168,7 +180,11 @@ async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeAp
         volumes.push(volume);
     }
     let users = users(local.client).await?;
-    uses.extend(users.iter().flat_map(|user| live_uses(local, user, purpose)));
+    let mut live: Vec<Use> = users.iter().flat_map(|it| live_uses(local, it, purpose)).collect();
+    if purpose == Purpose::Snapshot {
+        uses::adopt_options(&mut live, &uses);
+    }
+    uses.append(&mut live);
     uses.retain(
         |it| !matches!(&it.source, Source::Unsupported { reason, .. } if reason == uses::EPHEMERAL),
     );
@@ -201,7 +217,7 @@ async fn take(local: &Local<'_>, mut uses: Vec<Use>, purpose: Purpose) -> NodeAp
         pending.iter().copied().min_by_key(|it| survey.volumes[*it].item.host_path.len())
     {
         pending.retain(|other| *other != index);
-        for inner in examine(local, &mut survey, index).await {
+        for inner in examine(local, &mut survey, index, searches).await {
             let is_it =
                 |it: &&mut Volume| (&it.item.name, it.path()) == (&inner.item.name, inner.path());
             if let Some(known) = survey.volumes.iter_mut().find(is_it) {
@@ -249,7 +265,12 @@ fn skip_unfilled(client: &ClientEndpoint, volumes: &mut [Volume]) {
 }
 
 /// Decides whether a volume is saved, and returns the mounts and subvolumes within it.
-async fn examine(local: &Local<'_>, survey: &mut Survey, index: usize) -> Vec<Volume> {
+async fn examine(
+    local: &Local<'_>,
+    survey: &mut Survey,
+    index: usize,
+    searches: Searches<'_>,
+) -> Vec<Volume> {
     let is_linked = is_link_within_saved(survey, &survey.volumes[index]).await;
     let volume = &mut survey.volumes[index];
     volume.item = on_node(local, std::mem::take(&mut volume.item));
@@ -281,7 +302,7 @@ async fn examine(local: &Local<'_>, survey: &mut Survey, index: usize) -> Vec<Vo
             || (!image_paths.is_empty() && image_paths.iter().all(|path| has(Path::new(path))))
     });
     let Item { status, is_dumped, is_file, excluded, .. } = volume.item.clone();
-    let is_searched = local.finds_nested && !is_file && (status == Status::Saved || is_dumped);
+    let is_searched = searches(volume) && !is_file && (status == Status::Saved || is_dumped);
     let Some(real) = volume.real.clone().filter(|_| is_searched) else { return Vec::new() };
     let found = within(SEARCH_TIMEOUT, move || nested::find(&real, &excluded)).await;
     let found = found.unwrap_or_else(|error| {

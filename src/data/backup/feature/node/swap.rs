@@ -18,8 +18,8 @@ use stead_sys::error::{Error, ErrorKind};
 use stead_sys::tasks::{blocking, cpu_bound};
 
 use super::journal::{self, Entry, Operation, Phase, Step};
-use super::{Local, capture, failed, in_volume, leftovers, patch, spared, survey};
-use crate::local::copier::{self, Copier, Pair, Request};
+use super::{Local, capture, failed, in_volume, leftovers, patch, snapshots, spared, survey};
+use crate::local::copier::{self, Copier, Pair, Request, Source};
 use crate::local::paths;
 
 /// Time for which a swap waits until no task uses its volumes.
@@ -146,6 +146,7 @@ pub(super) async fn discard_unfinished(local: &Local<'_>, id: &str) {
     capture::release(local).await;
     if let Ok(Some(operation)) = Operation::load(local, id).await
         && operation.phase == Phase::Disposable
+        && !local.cx.volumes.warm().contains(id)
         && let Err(error) = operation.remove(local).await
     {
         tracing::warn!(%error, "failed to remove a local copy of a volume");
@@ -284,9 +285,10 @@ async fn swap_entry(
         if entry.patch.is_some() {
             return patch::apply(local, operation, index).await;
         }
-        let staged = inode(&entry.staged()).map_err(failed(&action))?;
         let is_possible = paths::can_exchange(&entry.path, &entry.staged(), &entry.keep);
-        let is_possible = is_possible.map_err(failed(&action))?;
+        let is_possible = is_possible.map_err(failed(&action))?
+            && Box::pin(snapshots::unshare(local, &entry)).await;
+        let staged = inode(&entry.staged()).map_err(failed(&action))?;
         if let Some(staged) = staged.filter(|_| is_possible) {
             entry.step = Step::Exchange(staged);
             record(&entry)?;
@@ -382,7 +384,7 @@ async fn undo_entry(entry: &Entry) -> NodeApiResult<()> {
 
 /// Durably copies data that is not changing. Unlike `Replace`, this checks the free space.
 pub(super) async fn save(local: &Local<'_>, pair: Pair) -> NodeApiResult<()> {
-    super::trash::make_room(local, vec![pair.clone()]).await;
+    snapshots::make_room(local, vec![Source { pair: pair.clone(), base: None }]).await;
     let to = pair.to.clone();
     copy(&[Request::Begin(vec![pair]), Request::Finish]).await?;
     blocking(move || paths::sync(&to)).await.map_err(failed("sync the local copy"))

@@ -1,6 +1,5 @@
 //! Lists, stages and deletes the entries of the node's trash.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use super::journal::{Entry, Operation};
 use super::survey::Survey;
 use super::{Local, failed, journal, leftovers, patch, stage, swap};
 use crate::feature::Backups;
-use crate::local::copier::{self, Pair};
+use crate::local::copier::Pair;
 use crate::local::{inventory, paths};
 use crate::manifest::Item;
 
@@ -154,7 +153,7 @@ pub(super) async fn stage(
             attachment.try_exists().map_err(failed(&action))?.then(patch::Progress::default);
         let entry = operation.add(local, survey, Entry { patch, ..entry }).await?;
         let (from, dir) = (record.data().to_owned(), entry.work_dir.clone());
-        let shortage = blocking(move || disk::shortage(&dir, disk::measure(&from)?)).await;
+        let shortage = blocking(move || disk::shortage(&dir, disk::usage(&[&from])?.total)).await;
         // With a copy, the entry stays unchanged even if a job damages the data and is undone.
         if patch.is_some() || shortage.is_ok_and(|bytes| bytes == 0) {
             drop(local.phase(format!("copying {}", record.entry.name)));
@@ -240,26 +239,6 @@ fn check(mut entry: Entry, record: &Record, writable: &[PathBuf]) -> io::Result<
     entry.keep.extend(record.entry.excluded.iter().cloned());
     entry.keep.retain(|kept| !has(Path::new(kept)));
     Ok(Entry { aliases: vec![entry.path.clone()], path: real, ..entry })
-}
-
-/// Deletes earlier snapshots, if only they keep these copies from fitting in their work directories.
-pub(super) async fn make_room(local: &Local<'_>, pairs: Vec<Pair>) {
-    let made = local.client.trash().run(move |trash| {
-        if trash.list().is_empty() {
-            return Ok(());
-        }
-        let mut needed: BTreeMap<PathBuf, u64> = BTreeMap::new();
-        for pair in pairs {
-            let work_parent = pair.to.ancestors().nth(2).unwrap_or(&pair.to).to_owned();
-            let sum = needed.entry(work_parent).or_default();
-            *sum = sum.saturating_add(copier::needed_bytes(pair));
-        }
-        needed.iter().try_for_each(|(dir, bytes)| {
-            trash.make_room_up_to(dir, *bytes, Worth::Snapshot).map(drop)
-        })
-    });
-    // The copy itself reports a lack of space.
-    drop(made.await);
 }
 
 /// Sweeps the trash while it has entries, and reports those that were deleted early.

@@ -8,18 +8,23 @@
 //! - Its dirty pages were written back before it was copied. Only the first write to a clean page of
 //!   a shared mapping updates the time.
 //! - Its file system is known to behave like this.
+//!
+//! A snapshot stores these facts in an index. A later process continues the copy with it, and the next
+//! snapshot creates hard links to the unchanged files. A linked file is replaced, and never written.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs};
+use serde::{Deserialize, Serialize};
 use stead_sys::clock;
 use stead_sys::tree::contents::{self, OnBytes};
 use stead_sys::tree::{Attributes, ChangeTime, Entry, Found, InodeId, Shape, XattrPolicy};
+use stead_trash::Record;
 
 use super::entries::{self, Kept};
 
@@ -30,11 +35,67 @@ const MAX_FILE_SYNCS: usize = 256;
 const MAX_REPORTED_MOUNTS: usize = 16;
 
 /// The source of a copied file.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct Origin {
     id: InodeId,
     /// The change time, if any later write changes it.
     settled: Option<ChangeTime>,
+    /// Whether the copy is a hard link to a file of an earlier snapshot.
+    is_linked: bool,
+}
+
+/// An earlier snapshot of the source.
+#[derive(Debug)]
+struct Base {
+    root: Entry,
+    origins: HashMap<u64, Origin>,
+}
+
+impl Base {
+    fn open(path: &Path) -> Option<Self> {
+        Some(Self { root: Entry::root(path).ok()?, origins: read_index(path)? })
+    }
+
+    /// Returns the copy of `from`, if neither has changed since.
+    fn find(&self, from: &Entry, path: &Path) -> Option<(Entry, Origin)> {
+        let copy = self.root.open(path).ok().filter(|it| it.meta.is_file())?;
+        let origin = *self.origins.get(&copy.meta.ino())?;
+        let facts =
+            |it: &fs::Metadata| (it.len(), it.modified().ok(), it.mode(), it.uid(), it.gid());
+        let is_same = (origin.id, origin.settled) == (from.id(), Some(from.changed()))
+            && facts(&copy.meta) == facts(&from.meta);
+        is_same.then_some((copy, origin))
+    }
+}
+
+fn read_index(copy: &Path) -> Option<HashMap<u64, Origin>> {
+    serde_json::from_slice(&fs::read(Record::index(copy)).ok()?).ok()
+}
+
+/// Returns whether a copy in `to` can probably share the blocks of `from`.
+pub(crate) fn may_reflink(from: &Entry, to: &Entry) -> io::Result<bool> {
+    let kind = |entry: &Entry| fstatfs(&entry.file).map(|it| it.filesystem_type());
+    let (source, copy): (FsType, FsType) = (kind(from)?, kind(to)?);
+    let is_same_xfs = source == XFS_SUPER_MAGIC && from.meta.dev() == to.meta.dev();
+    Ok(is_same_xfs || (source == BTRFS_SUPER_MAGIC && copy == source))
+}
+
+/// Returns the disk space that a copy in `dir` needs beside the snapshot `base`.
+pub(crate) fn needed_bytes(
+    from: &Path,
+    dir: &Path,
+    keep: &[String],
+    base: Option<&Path>,
+) -> io::Result<u64> {
+    let from = Entry::root(from)?;
+    if may_reflink(&from, &Entry::root(dir)?)? {
+        return Ok(0);
+    }
+    let origins = base.and_then(read_index).unwrap_or_default();
+    let known: HashSet<_> = origins.values().map(|it| (it.id, it.settled)).collect();
+    entries::measure(&from, Path::new(""), Kept(keep), &|it| {
+        known.contains(&(it.id(), Some(it.changed())))
+    })
 }
 
 /// A source and its copy.
@@ -49,6 +110,7 @@ pub(super) struct Mirror {
     pub may_reflink: bool,
     /// The mount points that the last pass skipped.
     pub mounts: Vec<String>,
+    base: Option<Base>,
     /// By inode of the copy.
     origins: HashMap<u64, Origin>,
 }
@@ -56,6 +118,7 @@ pub(super) struct Mirror {
 /// The state of one pass.
 struct Pass<'a> {
     root: &'a Entry,
+    base: Option<&'a Base>,
     kept: Kept<'a>,
     origins: &'a mut HashMap<u64, Origin>,
     mounts: &'a mut Vec<String>,
@@ -78,12 +141,10 @@ impl Mirror {
         if kind != to.meta.file_type() || !(kind.is_dir() || kind.is_file()) {
             return Err(io::Error::other("expected two directories or two regular files"));
         }
-        let file_system = |entry: &Entry| fstatfs(&entry.file).map(|it| it.filesystem_type());
-        let (source, copy): (FsType, FsType) = (file_system(&from)?, file_system(&to)?);
-        let is_same_xfs = source == XFS_SUPER_MAGIC && from.meta.dev() == to.meta.dev();
         Ok(Self {
+            base: None,
             has_reliable_times: super::kernel::has_reliable_times(&from.file),
-            may_reflink: is_same_xfs || (source == BTRFS_SUPER_MAGIC && copy == source),
+            may_reflink: may_reflink(&from, &to)?,
             from,
             to,
             keep,
@@ -94,7 +155,28 @@ impl Mirror {
 
     /// Returns the disk space that a copy without reflinks needs.
     pub(super) fn measure(&self) -> io::Result<u64> {
-        entries::measure(&self.from, Path::new(""), Kept(&self.keep))
+        entries::measure(&self.from, Path::new(""), Kept(&self.keep), &|_| false)
+    }
+
+    /// Uses the earlier snapshot `base`, and the index of the copy at `to`. Returns whether it has one.
+    pub(super) fn resume(&mut self, to: &Path, base: Option<&Path>) -> bool {
+        self.base = base.filter(|_| self.may_link()).and_then(Base::open);
+        read_index(to).map(|origins| self.origins = origins).is_some()
+    }
+
+    fn may_link(&self) -> bool {
+        self.has_reliable_times
+            && !self.may_reflink
+            && self.to.meta.is_dir()
+            && super::kernel::has_reliable_times(&self.to.file)
+    }
+
+    /// Writes the index of the copy at `to`. A finished copy has one only if it may share files.
+    pub(super) fn save_index(&self, to: &Path, is_last: bool) -> io::Result<()> {
+        if is_last && !self.may_link() && !self.origins.values().any(|it| it.is_linked) {
+            return super::paths::remove(&Record::index(to));
+        }
+        fs::write(Record::index(to), serde_json::to_vec(&self.origins)?)
     }
 
     /// Empties the copy, so that old and new data never count against a quota together.
@@ -145,6 +227,7 @@ impl Mirror {
         self.mounts.clear();
         let mut pass = Pass {
             root: &self.to,
+            base: self.base.as_ref(),
             kept: Kept(&self.keep),
             origins: &mut self.origins,
             mounts: &mut self.mounts,
@@ -227,12 +310,21 @@ impl Pass<'_> {
         }
         if let Some(to) = existing {
             let origin = self.origins.get(&to.meta.ino());
-            if kind.is_file() && to.meta.is_file() && origin.is_some_and(|it| it.id == from.id()) {
+            let is_usable = |it: &Origin| {
+                it.id == from.id() && (!it.is_linked || it.settled == Some(from.changed()))
+            };
+            if kind.is_file() && to.meta.is_file() && origin.is_some_and(is_usable) {
                 return self.file(from, &to);
             }
             entries::remove(dir, name, path, self.kept)?;
         }
         if kind.is_socket() {
+            return Ok(());
+        }
+        if let Some((copy, origin)) = self.base.and_then(|base| base.find(from, path))
+            && dir.link(name, &copy).is_ok()
+        {
+            self.origins.insert(copy.meta.ino(), Origin { is_linked: true, ..origin });
             return Ok(());
         }
         dir.create(name, &from.shape()?)?;
@@ -262,7 +354,7 @@ impl Pass<'_> {
             contents::copy(&source, &copy, meta.len(), self.on_bytes)?;
         }
         let settled = self.settled_before.filter(|limit| changed.0 < *limit).map(|_| changed);
-        self.origins.insert(to.meta.ino(), Origin { id: from.id(), settled });
+        self.origins.insert(to.meta.ino(), Origin { id: from.id(), settled, is_linked: false });
         copy_attributes(from, to)
     }
 
