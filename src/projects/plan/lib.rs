@@ -2,10 +2,20 @@
 //!
 //! - [`api`] has the routes that plan, apply and list changes, with their bodies.
 //! - [`risk`] names the ways in which a change can do harm, and decides whether it may proceed.
+//! - [`compare`] finds the risks between two jobs.
+//! - [`access`] gives an older job today's access settings.
 //! - [`point`] describes the data that a change has left in the trash.
 //!
 //! The crate `change` executes a plan.
 
+pub mod access;
 pub mod api;
+pub mod compare;
+pub mod data;
 pub mod point;
+mod ports;
+mod rights;
 pub mod risk;
+mod service;
+#[cfg(test)]
+mod tests;

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use stead_model::container::Container;
 use stead_model::{Job, Task, image_pin, job_meta};
 
 /// The image of one task.
@@ -25,6 +26,18 @@ impl Image {
     /// Returns the images of a job, without their IDs.
     pub fn all(job: &Job) -> Vec<Self> {
         image_pin::tasks(job).filter_map(|(group, task)| Self::of(&group.name, task)).collect()
+    }
+
+    /// Like [`Self::all`], with the IDs that the job's `containers` report.
+    pub fn running(job: &Job, containers: &[Container]) -> Vec<Self> {
+        let mut all = Self::all(job);
+        for image in &mut all {
+            let own = containers.iter().filter(|it| {
+                (&it.group, &it.service, &it.image) == (&image.group, &image.task, &image.reference)
+            });
+            image.id = own.map(|it| it.image_id.clone()).max().unwrap_or_default();
+        }
+        all
     }
 
     fn of(group: &str, task: &Task) -> Option<Self> {

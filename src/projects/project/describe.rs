@@ -46,6 +46,12 @@ pub(crate) fn preview(old: &Definition, new: &Definition, plan: &Plan) -> Previe
     ];
     let mut warnings: Vec<Problem> = plan.conversion.diagnostics.iter().map(located).collect();
     warnings.extend(of_admission(&plan.dry_run.warnings));
+    for name in stead_compose::stored::unused_values(&plan.conversion.job_id, old, new) {
+        warnings.push(plain(&format!(
+            "nothing uses the value `{name}`; hint: to pass it to a service, add `{name}: \
+             ${{{name}}}` to its `environment`"
+        )));
+    }
     for (group, metric) in &plan.dry_run.failed_tg_allocs {
         let causes = metric.dimension_exhausted.keys().map(String::as_str).collect::<Vec<_>>();
         let cause = if causes.is_empty() { "not available".to_owned() } else { causes.join(", ") };
@@ -88,11 +94,6 @@ pub(crate) fn add_volumes(preview: &mut Preview, record: &Record, old: &[HostVol
     let Some(mounted) = plan.job().as_ref().map(volumes::mounted) else { return };
     for HostVolume { name, .. } in old.iter().filter(|volume| !mounted.contains(&volume.name)) {
         preview.lines.push(line(name, Effect::Delete));
-        preview.warnings.push(plain(&format!(
-            "the volume `{name}` is no longer mounted. Its data is kept, but a volume that replaces \
-             it starts empty; hint: to keep using the data, undo the renaming of the volume, its \
-             service or its path"
-        )));
     }
 }
 

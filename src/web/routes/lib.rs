@@ -11,6 +11,8 @@
 pub mod access_log;
 pub mod acme_settings;
 mod allowance;
+#[doc(hidden)]
+pub mod audience;
 mod compat;
 pub mod extensions;
 pub mod external;

@@ -12,6 +12,9 @@ use super::values::Values;
 use crate::catalog::LOGIN_KEY;
 use crate::project::Service;
 
+/// The key of the job, and that at the top level of the file.
+pub(crate) const HOLD_RISKS: (&str, &str) = (job_meta::HOLD_RISKS_META, "x-stead-hold-risks");
+
 /// Returns the `meta` entries of the service's task.
 pub(super) fn meta(
     cx: &mut Context<'_>,
@@ -54,10 +57,10 @@ pub(super) fn standby_meta(cx: &mut Context<'_>) -> Vec<(String, Value)> {
     meta.into_iter().map(|(key, value)| (key, value.into())).collect()
 }
 
-/// Returns the `meta` entries of the job that let it sleep.
-pub(super) fn sleep_meta(cx: &mut Context<'_>) -> Vec<(String, Value)> {
+/// Returns the `meta` entries of the job that let it sleep, or hold its changes.
+pub(super) fn policy_meta(cx: &mut Context<'_>) -> Vec<(String, Value)> {
     let (project, mut meta) = (cx.project, Vec::new());
-    for (key, name) in sleep::KEYS {
+    for (key, name) in sleep::KEYS.into_iter().chain([HOLD_RISKS]) {
         let Some(extension) = project.extensions.get(name) else { continue };
         let value = text(&extension.value);
         if let Err(expected) = check(key, &value) {

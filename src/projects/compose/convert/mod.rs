@@ -29,9 +29,12 @@ mod values;
 
 use std::time::Duration;
 
+pub(crate) use maintenance::HOLD_RISKS;
 pub use mounts::anonymous_volumes;
 pub(crate) use mounts::derived_name;
 pub use mounts::mounts_of;
+#[doc(hidden)]
+pub use options::DOMAINS_META;
 pub use options::{Domain, Options, PublicPort};
 pub use output::{Access, Conversion, PublishedPort};
 pub(crate) use routes::needs_image_port;
@@ -136,7 +139,7 @@ fn job_block(cx: &mut Context<'_>) -> Block {
     meta.extend(isolation::job_meta(project));
     meta.extend(user_namespace::job_meta(cx));
     meta.extend(maintenance::standby_meta(cx));
-    meta.extend(maintenance::sleep_meta(cx));
+    meta.extend(maintenance::policy_meta(cx));
     job.push(Block::map("meta", meta));
     if let Some(node) = &options.node {
         job.comment("The services reach each other over the bridge of one node.");

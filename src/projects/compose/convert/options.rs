@@ -9,7 +9,7 @@ pub(super) use stead_model::job_meta::PUBLIC_META;
 use stead_model::{Items, Job, TaskGroup};
 
 /// Key in a service's `meta` with the `-domain` options that it serves, separated by spaces.
-pub(super) const DOMAINS_META: &str = "stead_domains";
+pub const DOMAINS_META: &str = "stead_domains";
 /// The attribute of the constraint that pins a project to its node.
 pub(super) const NODE_ATTRIBUTE: &str = "${node.unique.id}";
 

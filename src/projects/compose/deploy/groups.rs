@@ -267,13 +267,6 @@ pub(super) fn changes(
     changes
 }
 
-/// Returns the host paths that the job's tasks mount.
-pub(super) fn host_paths(job: &Job) -> BTreeSet<&str> {
-    let configs = tasks(job).filter_map(|task| task.config.as_ref());
-    let sources = configs.flat_map(stead_model::bind_mount::bind_mounts).map(|mount| mount.source);
-    sources.filter(|source| source.starts_with('/')).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -40,7 +40,10 @@ pub use docker::check_docker_data;
 pub use exposure::Exposure;
 pub use groups::{Change, EXTERNAL_VOLUMES_META, RECREATED_META};
 pub use plan::{Plan, locate, plan, plan_with, plan_with_meta};
+pub(crate) use remembered::decode_job;
 pub use remembered::remembered;
+#[doc(hidden)]
+pub use safeguards::openings;
 pub use starts::Target;
 pub use variables::remove_variables;
 pub use withdraw::withdraw;

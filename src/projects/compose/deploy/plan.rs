@@ -140,7 +140,7 @@ async fn derive<A: Api>(
     let untouched = groups::merge(&mut job, &stored, project, request, choices)?;
     super::isolation::constrain(&mut job, project);
     let new = decode_job(&job).unwrap_or_default();
-    let exemptions = user_namespace::review(project, &new, old, support.as_ref())?;
+    let exemptions = user_namespace::review(project, &new, support.as_ref())?;
     record_directory(&mut job, &stored, request.directory.as_deref());
     record_meta(&mut job, choices);
     let mut writes = writes(&conversion, variables, &untouched);
@@ -298,11 +298,7 @@ fn check_warnings(dry_run: &JobPlan, conversion: &Conversion) -> Result<(), Erro
 
 fn warnings(job: &Job, stored: Option<&Job>, options: &Options) -> Vec<Diagnostic> {
     let warning = |message: String| Diagnostic::warning(&Location::default(), message);
-    let (old, new) = (stored.map(groups::host_paths).unwrap_or_default(), groups::host_paths(job));
-    let dropped = old.difference(&new);
-    let mut found: Vec<_> =
-        dropped.map(|path| warning(format!("the host path {path} is no longer mounted"))).collect();
-    found.extend(stored.into_iter().flat_map(|stored| safeguards::warnings(job, stored)));
+    let mut found = stored.map(|stored| safeguards::warnings(job, stored)).unwrap_or_default();
     if options.node.is_none() {
         let message = "the token cannot list nodes, so the project is not tied to one; services on \
                        different nodes do not reach each other by name";

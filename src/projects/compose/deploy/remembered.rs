@@ -29,7 +29,7 @@ pub(super) async fn read_job(api: &Namespace<'_>, id: &str) -> Result<(Value, Op
 }
 
 /// Decodes a job as a submission, so without its version.
-pub(super) fn decode_job(json: &Value) -> Result<Job, Error> {
+pub(crate) fn decode_job(json: &Value) -> Result<Job, Error> {
     let decoded = stead_api::job::Job::decode(json.clone());
     // The priority is not used.
     Ok(decoded.map_err(|error| Error::Failed(unexpected(&error)))?.0.canonical(50))

@@ -72,7 +72,6 @@ pub(super) fn has_exempt_peer(job: &Job, service: &str) -> bool {
 pub(super) fn review(
     project: &Project,
     job: &Job,
-    stored: Option<&Job>,
     support: Option<&UserNamespaces>,
 ) -> Result<Vec<Diagnostic>, Error> {
     let obstacle = support
@@ -101,12 +100,6 @@ pub(super) fn review(
     if let Some(cause) = obstacle.filter(|_| is_wanted) {
         let message = format!("the project runs without a user namespace, because {cause}");
         found.push(Diagnostic::warning(&top, message));
-    }
-    let before = stored.and_then(setting_of).unwrap_or_default();
-    if before != Setting::Off && Setting::of(job) == Setting::Off {
-        let message = "the project loses its user namespace: its root becomes the host's root";
-        let hint = format!("to keep it, set `{KEY}: auto` at the top level");
-        found.push(Diagnostic::warning(&top, message).with_hint(hint));
     }
     Ok(found)
 }

@@ -19,7 +19,7 @@ use stead_model::isolation::ISOLATION_META;
 use stead_model::{Items, Job, Task, TaskGroup, project};
 use stead_sys::escape::ComposeText;
 
-use crate::convert::{Options, isolation, user_namespace};
+use crate::convert::{HOLD_RISKS, Options, isolation, user_namespace};
 use crate::record::{Definition, MAIN_FILE, Settings, Source};
 
 const HEADER: &str = "# Reconstructed from the project's job. The original file was not stored.";
@@ -61,7 +61,8 @@ pub fn reconstruct(job: &Job, variables: &BTreeMap<String, Items>) -> Definition
     if setting.is_some() && setting != job.meta.get(user_namespace::DEFAULT_META) {
         file[user_namespace::KEY] = json!(setting);
     }
-    for (key, name) in stead_model::standby::KEYS.into_iter().chain(stead_model::sleep::KEYS) {
+    let keys = stead_model::standby::KEYS.into_iter().chain(stead_model::sleep::KEYS);
+    for (key, name) in keys.chain([HOLD_RISKS]) {
         if let Some(value) = job.meta.get(key) {
             file[name] = json!(literal(value));
         }

@@ -11,9 +11,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use stead_model::Items;
+use stead_model::{Items, Job};
 
-use crate::deploy::{Choices, Orphans};
+use crate::catalog::{DOMAIN_VALUE, Header, LOGIN_VALUE};
+use crate::convert::Options;
+use crate::deploy::{Choices, Exposure, Orphans, decode_job};
 use crate::load::{Inputs, StoredValues, load_traced};
 use crate::record::{Definition, Settings, Source};
 use crate::{Diagnostic, Files, LoadOptions, Loaded, MemoryFiles};
@@ -35,6 +37,53 @@ pub fn load(name: &str, definition: &Definition) -> Result<Loaded, Vec<Diagnosti
 pub fn inspect(name: &str, definition: &Definition) -> Option<(crate::Project, Vec<String>)> {
     let (loaded, inputs) = replay(name, definition).ok()?;
     Some((loaded.project, inputs.unset.into_iter().collect()))
+}
+
+/// Returns the job of a definition, as far as it does not depend on the cluster or on images.
+#[doc(hidden)]
+pub fn draft(name: &str, definition: &Definition) -> Option<Job> {
+    let project = load(name, definition).ok()?.project;
+    let mut options = Options {
+        directory: definition.settings.directory.as_ref().map(PathBuf::from),
+        domains: definition.domains.iter().filter_map(|it| it.parse().ok()).collect(),
+        public: definition.public.iter().filter_map(|it| it.parse().ok()).collect(),
+        ..Options::default()
+    };
+    Exposure::default().apply(&project, &mut options).ok()?;
+    let text = crate::convert(&project, &options).ok()?.text;
+    let (source, inputs) =
+        (stead_jobspec::Source::new("job.hcl", text.as_str()), stead_jobspec::Inputs::default());
+    decode_job(&stead_jobspec::parse(&source, &inputs, &stead_jobspec::NoFiles).ok()?).ok()
+}
+
+/// Returns the names of the values that `new` adds or changes, and that have no effect.
+#[doc(hidden)]
+pub fn unused_values<'a>(name: &str, old: &Definition, new: &'a Definition) -> Vec<&'a String> {
+    let is_in = |all: &Items, key: &String| all.0.get(key) == new.values.0.get(key);
+    let mut found: Vec<_> = new.values.0.keys().collect();
+    found.retain(|key| {
+        !is_in(&old.values, key) && !is_in(&new.source_values, key) && !key.starts_with("COMPOSE_")
+    });
+    let Some(Ok((loaded, inputs))) = (!found.is_empty()).then(|| replay(name, new)) else {
+        return Vec::new();
+    };
+    if let Source::Catalog { .. } = new.source {
+        let shown = Header::of_project(new).unwrap_or_default().show;
+        found.retain(|key| {
+            !shown.contains(key) && ![DOMAIN_VALUE, LOGIN_VALUE].contains(&key.as_str())
+        });
+    }
+    let is_used = |key: &String| {
+        let mut passed = loaded.project.services.iter().filter_map(|it| it.environment.get(key));
+        let mut mounts = loaded.project.services.iter().flat_map(|it| &it.volumes);
+        inputs.values.contains_key(key)
+            || passed.any(|it| it.as_str() == new.values.0[key])
+            || mounts.any(|it| it.target.ends_with("/.env"))
+            // The default of a value that is set is not evaluated.
+            || new.files.0.values().any(|text| text.contains(&format!("${{{key}}}")))
+    };
+    found.retain(|key| !is_used(key));
+    found
 }
 
 fn replay(name: &str, definition: &Definition) -> Result<(Loaded, Inputs), Vec<Diagnostic>> {

@@ -1,5 +1,4 @@
 use super::*;
-use crate::convert::Options;
 
 const FILE: &str = "
 services:
@@ -55,4 +54,33 @@ fn a_mounted_file_of_the_record_is_stored_outside_the_job() {
     let job = crate::convert(&loaded.project, &Options::default()).unwrap();
     assert!(job.text.contains("/etc/app/b.conf") && !job.text.contains("hunter"), "{}", job.text);
     assert_eq!((job.volumes.len(), job.variables["nomad/jobs/app/web"].0.len()), (1, 2));
+}
+
+fn pasted(text: &str) -> Definition {
+    let files = Items([("compose.yaml".to_owned(), text.to_owned())].into());
+    Definition { files, ..Definition::default() }
+}
+
+#[test]
+fn a_new_value_that_nothing_uses_is_found() {
+    for (keys, count) in [
+        ("init: true", 1),
+        ("environment: {A: fixed}", 1),
+        ("command: $A", 0),
+        ("environment: [A]", 0),
+        ("env_file: .env", 0),
+    ] {
+        let old = pasted(&format!("services: {{web: {{image: bb, {keys}}}}}"));
+        let new = Definition { values: Items(pairs("A=1 COMPOSE_PROFILES=a")), ..old.clone() };
+        assert_eq!(unused_values("app", &old, &new).len(), count, "{keys}");
+        assert_eq!(unused_values("app", &new, &new).len(), 0);
+    }
+}
+
+#[test]
+fn the_choice_to_hold_risks_reaches_the_job_and_its_reconstruction() {
+    let job = draft("app", &pasted("x-stead-hold-risks: false\nservices: {web: {image: bb}}"));
+    let again = crate::reconstruct::reconstruct(&job.unwrap(), &BTreeMap::new());
+    let job = draft("app", &again).unwrap();
+    assert_eq!(stead_model::job_meta::holds_risks(&job).value(), Some(false));
 }
