@@ -24,6 +24,7 @@ pub struct Request {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub struct Options {
     /// A file or directory, relative to the volume. Empty for all of it.
     pub path: String,
@@ -36,6 +37,9 @@ pub struct Options {
     /// Whether only the job's databases are restored, by loading their dumps.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub load_dump: bool,
+    /// Whether a job also gets the domains, public ports and logins that it has in the backup.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub old_access: bool,
 }
 
 impl Request {

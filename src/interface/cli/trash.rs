@@ -88,7 +88,8 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
             // A leader of version 0.3.0 has no plan. The restore itself reports any other error.
             let plan = client.call(v1::plan_trash_restore().with("id", &ids.join(",")), "").await;
             for warning in plan.unwrap_or_default() {
-                output::note(format!("warning: {warning}"));
+                let prefix = if warning.starts_with("risk: ") { "" } else { "warning: " };
+                output::note(format!("{prefix}{warning}"));
             }
             if !yes {
                 confirm(client, &ids, "Put this data back, and restart the jobs that use it?")

@@ -17,7 +17,7 @@ use stead_sys::{clock, ids};
 
 use crate::problem::{self, Rejection};
 use crate::session::Session;
-use crate::{Record, adopt, delete, describe, edit, images, variables, volumes};
+use crate::{Record, adopt, delete, describe, edit, variables, volumes};
 
 /// An edit that can be applied.
 pub(crate) struct Prepared {
@@ -124,10 +124,8 @@ async fn derive(session: &Session, record: &Record, edit: &Edit) -> Result<Prepa
         adopt::check(session, old, &definition, &request).await?;
     }
     let api = &session.api();
-    let mut plan = Box::pin(deploy::plan_with(api, &loaded, &request, &choices)).await?;
-    if let Some(number) = edit.revert_to {
-        warnings.extend(images::undo_restore(record, number, &mut plan)?);
-    }
+    let plan = Box::pin(deploy::plan_with(api, &loaded, &request, &choices)).await?;
+
     if !edit.ignores_docker_data {
         let (switch, listed) = ("\"Ignore data in Docker\"", ready(Vec::new()));
         let checked = deploy::check_docker_data(api, project, &plan, switch, listed);

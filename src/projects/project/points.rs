@@ -45,3 +45,9 @@ pub(crate) async fn keep_last(store: &Store, key: &JobKey, count: usize) -> Node
     }
     Ok(())
 }
+
+/// Returns a value that changes with each snapshot restore or rebuild, and is 0 before the first. It
+/// is a Raft index, which a restore that fails midway also raises.
+pub fn restored_at(store: &Store) -> i64 {
+    store.0.state().table_index(stead_state::Table::Restoration).cast_signed()
+}

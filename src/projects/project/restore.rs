@@ -5,16 +5,20 @@
 
 use std::collections::BTreeMap;
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use stead_compose::convert::Options;
 use stead_compose::record::Definition;
+use stead_compose::stored;
 use stead_feature::{Items, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, JobKey};
+use stead_plan::access;
 use stead_sys::error::ErrorKind;
 
 use crate::fingerprint::fingerprint;
-use crate::images::{self, Images};
+
 use crate::{Projects, Record, adopt, plan};
 
 /// Each chunk is stored as a JSON string, which may double its size.
@@ -40,16 +44,17 @@ impl Saved {
         Some(Self { definition, describes_job: found == Some(wanted), note })
     }
 
-    /// Stores the definition below `prefix`. The job must have been restored over the `replaced` one.
+    /// Stores the definition below `prefix`. The job must have been restored.
     pub async fn stage(
         &self,
         store: &Store,
         key: &JobKey,
         prefix: &str,
-        replaced: Option<&Job>,
+        _replaced: Option<&Job>,
     ) -> NodeApiResult<()> {
         let number = Record::read(store, key).map_or(0, |record| plan::current_number(&record));
-        let text = json!([self, number, images::of(replaced)]).to_string();
+        // A leader of version 0.3.0 expects the third element.
+        let text = json!([self, number, {}]).to_string();
         let mut start = 0;
         while start < text.len() {
             let end = text.floor_char_boundary(start + CHUNK_BYTES);
@@ -75,9 +80,11 @@ pub async fn commit(
     if restored == record.fingerprint() {
         let text: String = store.list::<String>(&format!("{prefix}text/"))?.into_values().collect();
         let damaged = |_| fail(ErrorKind::Internal, format!("the record `{prefix}` is damaged"));
-        let (saved, number, replaced): (Saved, u64, Images) =
+        let (saved, number, _): (Saved, u64, IgnoredAny) =
             serde_json::from_str(&text).map_err(damaged)?;
-        if let Some(definition) = &saved.definition {
+        let is_added =
+            record.current().is_some_and(|it| it.version.number > number && it.job == restored);
+        if let Some(definition) = saved.definition.as_ref().filter(|_| !is_added) {
             record.append(definition, "stead", &saved.note).await?;
         }
         let is_current =
@@ -85,7 +92,57 @@ pub async fn commit(
         if !(saved.describes_job || is_current) {
             adopt::append(&mut record).await?;
         }
-        images::note_restore(&mut record, number, replaced).await?;
     }
     store.delete(&marker).await
+}
+
+/// Gives a job from a backup, and its `saved` definition, today's access settings. Returns whether
+/// the job has changed.
+#[doc(hidden)]
+pub fn keep_access(store: &Store, job: &mut Job, saved: Option<&mut Saved>) -> bool {
+    let (key, before) = (job.key(), job.clone());
+    let record = Record::read(store, &key).ok().filter(|_| saved.is_some());
+    let today = record.and_then(|it| it.definition(it.current()?).ok());
+    let old = saved.and_then(|it| it.definition.as_mut());
+    let today = today.filter(|it| old.as_deref() != Some(it));
+    if let Some(current) = store.0.state().job(&key) {
+        access::keep(current, job);
+    } else if let Some(draft) = today.as_ref().and_then(|it| stored::draft(&key.id, it)) {
+        // After `down`, only the record has the settings.
+        access::keep_routes(&draft, job);
+    }
+    let has_changed = *job != before;
+    if let Some(old) = old {
+        if let Some(today) = &today {
+            access::keep_definition(today, old);
+        }
+        if has_changed {
+            old.domains = Options::of_job(job).domains.iter().map(ToString::to_string).collect();
+        }
+    }
+    has_changed
+}
+
+/// Adds a version for a restore that has replaced only data, if `number` is still the current one.
+#[doc(hidden)]
+pub async fn note(
+    projects: &Projects,
+    store: &Store,
+    key: &JobKey,
+    number: u64,
+    cause: &str,
+) -> NodeApiResult<()> {
+    let _guard = projects.lock(key).await;
+    // A damaged record must not prevent the restore of the data.
+    let Ok(mut record) = Record::read(store, key) else { return Ok(()) };
+    let entry = record.current().filter(|it| it.version.number == number && !record.is_changing());
+    let Some((Ok(definition), old)) = entry.map(|it| (record.definition(it), it.clone())) else {
+        return Ok(());
+    };
+    record.append(&definition, "stead", cause).await?;
+    // A direct edit of the job or its variables must stay recognizable.
+    if let Some(new) = record.head.entries.last_mut() {
+        (new.job, new.variables) = (old.job, old.variables);
+    }
+    record.save().await
 }

@@ -45,3 +45,8 @@ fn a_restore_of_the_changed_files_is_exact_and_can_be_undone() {
 fn updates_on_a_short_disk_spare_a_deleted_volume() {
     with_disks("backups/space");
 }
+
+#[test]
+fn no_restore_opens_an_app_or_starts_older_code_silently() {
+    scenario("backups/risks");
+}

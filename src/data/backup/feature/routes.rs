@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde::Deserialize;
+use stead_alert::{Alert, Event};
 use stead_feature::{Route, decode, decode_or_default, fail, respond, routes};
 use stead_http::feature_api::FeatureResponse;
 use stead_http::node_api::NodeApiResult;
@@ -57,7 +58,13 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
         => respond(&restore::files::list(cx, &cx.store()?, &decode(r.body)?).await?);
     Put "backup/cancel", Operator(Write), Leader => respond(&cx.queue.cancel(r.param("id"))?);
     Put "backup/restore", Management, Leader
-        => start_restore(cx, &decode(r.body)?, r.param("no_trash") == "true").await;
+        => {
+        let (wanted, no_trash): (Request, _) = (decode(r.body)?, r.param("no_trash") == "true");
+        if wanted.subject.dry_run {
+            return start_restore(cx, &wanted, no_trash).await;
+        }
+        detach(cx, move |cx| async move { start_restore(&cx, &wanted, no_trash).await }).await
+    };
     Get "backup/setup", Management, Leader => respond(&setup::read(&cx.store()?, r.param("target"))?);
     Put "backup/setup", Management, Leader =>
         respond(&setup::save(cx, &cx.store()?, r.param("target"), decode(r.body)?).await?);
@@ -89,9 +96,8 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
         respond(&restore::Source::Trash(node, entries).shared(cx, store).await?)
     };
     Put "trash/restore", Management, Leader => {
-        let store = &cx.store()?;
-        let (node, entries) = trash::find(cx, store, r.param("id")).await?;
-        respond(&cx.queue.push(store, Work::Restore(restore::Source::Trash(node, entries)), false)?)
+        let ids = r.param("id").to_owned();
+        detach(cx, |cx| async move { restore_trash(&cx, &ids).await }).await
     };
     Put "node-call/trash/evicted", Management, Leader => {
         trash::evicted(cx, &cx.store()?, &stead_feature::feed::caller(&r), decode(r.body)?).await;
@@ -170,4 +176,30 @@ async fn start_restore(
     let mut response = serde_json::json!(view);
     response["Options"] = serde_json::json!(wanted.options);
     respond(&response)
+}
+
+async fn restore_trash(cx: &Backups, ids: &str) -> NodeApiResult<FeatureResponse> {
+    let store = &cx.store()?;
+    let (node, entries) = trash::find(cx, store, ids).await?;
+    respond(&cx.queue.push(store, Work::Restore(restore::Source::Trash(node, entries)), false)?)
+}
+
+/// Plans and queues a confirmed restore, even if the caller disconnects. An alert then reports a
+/// refusal.
+async fn detach<F>(
+    cx: &Backups,
+    start: impl FnOnce(Arc<Backups>) -> F,
+) -> NodeApiResult<FeatureResponse>
+where
+    F: Future<Output = NodeApiResult<FeatureResponse>> + Send + 'static,
+{
+    let (work, alerts) = (Box::pin(start(cx.features()?.find()?)), Arc::clone(&cx.alerts));
+    let (sender, result) = tokio::sync::oneshot::channel();
+    cx.spawn("restore request", async move {
+        let Err(Err(error)) = sender.send(work.await) else { return };
+        let alert =
+            Alert::new(Event::BackupFailed, "restore", "A restore failed to start", &error.text);
+        alerts.notify(alert, &stead_sys::ids::uuid()).await;
+    });
+    result.await.map_err(|_| fail(ErrorKind::Unavailable, "the agent is stopping"))?
 }

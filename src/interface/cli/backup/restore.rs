@@ -73,6 +73,9 @@ pub struct Args {
     /// keeps its images, so this also changes the major version of a database
     #[arg(long, conflicts_with_all = ["volume", "all", "beside", "to"])]
     dump: bool,
+    /// With -job: also restore its domains, public ports and logins, instead of keeping today's
+    #[arg(long, conflicts_with_all = ["volume", "all", "beside", "dump"])]
+    old_access: bool,
     /// Restore into new volumes next to the originals, and change no job
     #[arg(long, conflicts_with = "all")]
     beside: bool,
@@ -182,6 +185,7 @@ pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
     (subject.beside, subject.dry_run) = (args.beside, true);
     (options.path, options.to) = (text(&args.path), text(&args.to));
     (options.without_disk, options.load_dump) = (args.without_disk, args.dump);
+    options.old_access = args.old_access;
     let must_confirm = !(args.yes || args.beside || args.dry_run);
     if must_confirm {
         let plan = send(&client, &request, args.no_trash).await?;
@@ -231,7 +235,7 @@ pub(crate) async fn send(
         client.call(v1::restore().query(&query).body(&request).json(), "Error restoring").await?;
     if request.options != Options::default() && plan["Options"] != json!(request.options) {
         return Err(Failure::new(
-            "The leader does not support -dump, -path, -to, -target or -without-disk",
+            "The leader does not support -dump, -old-access, -path, -to, -target or -without-disk",
         )
         .hint("upgrade the servers"));
     }

@@ -1,5 +1,5 @@
-//! Keeps an unfinished deployment from git out of a good backup. Its job may have a broken commit,
-//! or a service that is scaled to zero.
+//! Keeps an unfinished change out of a good backup. Its job may have broken code, or a service that
+//! is scaled to zero.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ fn changing(cx: &Backups, store: &Store) -> Vec<Arc<Job>> {
     state.jobs().filter(|job| job.parent_id.is_empty() && is_changing(job)).cloned().collect()
 }
 
-/// Waits for operations on data and for deployments, and delays new ones until the guard is dropped.
+/// Waits for operations on data and for changes, and delays new ones until the guard is dropped.
 pub(super) async fn exclude<'a>(
     cx: &'a Backups,
     store: &Store,
@@ -40,26 +40,26 @@ pub(super) async fn exclude<'a>(
     loop {
         operation.note_wait(store);
         let turn = cx.engine.exclude(store).await;
-        // The deployment of a stopped job waits for its owner.
+        // The change of a stopped job waits for its owner.
         if changing(cx, store).iter().all(|job| job.stop) || clock::monotonic() > deadline {
             return turn;
         }
-        // An interrupted deployment needs the turn to continue.
+        // An interrupted change needs the turn to continue.
         drop(turn);
-        operation.phase("waiting for a deployment from git");
+        operation.phase("waiting for a change of an app");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Returns the items that make a backup partial if it starts during deployments.
+/// Returns the items that make a backup partial if it starts during changes.
 pub(super) fn unfinished(cx: &Backups, store: &Store) -> Vec<Item> {
     let item = |job: &Arc<Job>| Item {
         kind: Kind::Volume,
         name: format!("files of job {}", job.id),
         jobs: vec![uses::owner(job)],
         status: Status::Failed,
-        reason: "its deployment from git has not finished; hint: start the job if it is stopped, \
-                 and back up again once `stead git list` shows the result"
+        reason: "a change of the job has not finished; hint: start the job if it is stopped, \
+                 and back up again once `stead history` shows the result"
             .to_owned(),
         ..Item::default()
     };

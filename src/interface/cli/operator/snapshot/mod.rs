@@ -3,6 +3,7 @@
 mod inspect;
 mod redact;
 mod restore;
+mod risks;
 mod save;
 mod state;
 

@@ -7,7 +7,7 @@ use stead_compose::calls;
 use stead_sys::clock;
 use tokio_util::io::ReaderStream;
 
-use super::{client, open, passphrase, read_failure, save};
+use super::{client, open, passphrase, read_failure, risks, save};
 use crate::client::{Client, streamed};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
@@ -22,6 +22,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 /// The current state is discarded on every server. Running allocations that are in the snapshot
 /// keep running, others are stopped, and missing ones are started. Nothing changes if the snapshot
 /// is corrupt, its keys cannot be decrypted, or it would separate a job from data that has moved.
+/// Volumes keep their data, so a job whose image is older in the snapshot stays stopped.
 ///
 /// Example:
 ///
@@ -47,7 +48,13 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let file = tokio::fs::File::open(&args.file).await;
     let file = file.map_err(|error| read_failure(&args.file)(&error))?;
     Box::pin(keep_projects(&connection.client(), &args.file)).await;
-    let body = streamed(ReaderStream::with_capacity(file, CHUNK_BYTES));
+    let stopped = Box::pin(risks::report(&connection.client(), &args.file)).await?;
+    let body = if stopped.is_empty() {
+        streamed(ReaderStream::with_capacity(file, CHUNK_BYTES))
+    } else {
+        let changed = std::io::Cursor::new(risks::with_stopped(&args.file, &stopped)?);
+        streamed(ReaderStream::with_capacity(changed, CHUNK_BYTES))
+    };
     let context = "Error restoring snapshot";
     let restored = async {
         let sent = client.upload(&v1::restore_snapshot(), body).await;
@@ -57,6 +64,12 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     };
     restored.await.map_err(failed(context))?;
     output::line("Snapshot Restored");
+    for key in &stopped {
+        output::warning(format!(
+            "job {} stays stopped, because its data is newer than its code",
+            key.id
+        ));
+    }
     output::note(
         "Jobs that are newer than the snapshot are being stopped. Tasks started by a \
          different cluster keep running; `stead node status -self` lists them.",

@@ -11,6 +11,7 @@ use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_image::{Digest, Reference};
 use stead_model::{Job, Node, NodeId, job_meta};
+use stead_plan::point::Image;
 use stead_state::State;
 use stead_sys::error::ErrorKind;
 
@@ -104,6 +105,37 @@ pub(super) async fn plan(
     notes.dedup();
     warnings.extend(notes);
     Ok(needed)
+}
+
+/// Gives a job earlier images. Returns the names to change, because they select other images now.
+pub(super) async fn recall(
+    cx: &Backups,
+    node: &Arc<Node>,
+    job: &mut Job,
+    images: &[Image],
+) -> NodeApiResult<Vec<Renamed>> {
+    let mut needed = Vec::new();
+    for wanted in images {
+        wanted.set_in(job);
+        let task =
+            job.group(&wanted.group).and_then(|it| uses::image(job, it, it.task(&wanted.task)?));
+        let task = task.filter(|it| !it.image.contains(['@', '$']));
+        let (Some(task), Ok(id)) = (task, wanted.id.parse()) else { continue };
+        let image = LocalImage::new(job, task);
+        let (present, is_stored): (Option<Digest>, bool) =
+            call(cx, node, ImageRequest::Find(image.tag(), Some(id))).await?;
+        if is_stored && present != Some(id) {
+            needed.push(Needed { node: Arc::clone(node), tag: image.tag(), image, id, present });
+        }
+    }
+    separate(&cx.store()?.0.state(), job, &mut needed);
+    let change = |Needed { image, id, tag, present, .. }| Renamed {
+        node: node.id.clone(),
+        from: present.filter(|_| tag == image.tag()),
+        tag,
+        to: id,
+    };
+    Ok(needed.into_iter().map(change).collect())
 }
 
 /// Returns the job's local images. An older backup lists none, but a task may forbid a pull.

@@ -99,21 +99,6 @@ pub(super) fn running(state: &State, all: &[Users]) -> Vec<AffectedJob> {
     keys.map(|key| AffectedJob::new(state, key)).filter(|job| job.was_running).collect()
 }
 
-/// Names the users of each item that has several, or one other than the `restored` job.
-pub(super) fn shared(all: &[Users], restored: Option<&JobRef>) -> Vec<String> {
-    let describe = |(name, jobs): &Users| {
-        let ids: Vec<&str> =
-            jobs.iter().filter(|it| Some(*it) != restored).map(|it| it.id.as_str()).collect();
-        (ids.len() > usize::from(restored.is_none())).then(|| {
-            format!(
-                "{name} is shared, so this also replaces the data of job {}",
-                ids.join(" and job ")
-            )
-        })
-    };
-    all.iter().filter_map(describe).collect()
-}
-
 /// Returns whether a job has allocations or claims, and all are on other nodes that are up.
 fn is_elsewhere(store: &Store, key: &JobKey, node: &Node) -> bool {
     let state = store.0.state();

@@ -8,14 +8,16 @@ use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::project::GIT_FILES_SUFFIX;
 use stead_model::{Job, JobKey, Node};
+use stead_project::restore::keep_access;
 use stead_state::State;
 use stead_sys::error::{Error, ErrorKind};
+use stead_sys::tasks::cpu_bound;
 use stead_view::{RestorePlan, RestoredVolume};
 
 use super::contents::{self, Located, is_copied};
 use super::plan::{Part, Plan};
 use super::saved::{self, SavedState};
-use super::{dumps, files, images, jobs, prepare};
+use super::{dumps, files, images, jobs, prepare, risks};
 use crate::catalog::Catalog;
 use crate::feature::Backups;
 use crate::feature::leader::records::Settings;
@@ -71,7 +73,7 @@ pub(crate) async fn plan(
     }
     plan.parts.retain(|part| !part.items.is_empty());
     check_users(&store.0.state(), &plan)?;
-    Ok((describe(cx, store, &plan, selected).await?, plan))
+    Ok((describe(cx, store, &catalog, &plan, selected).await?, plan))
 }
 
 /// Selects the backup and locates its items. Adds the requested job to `plan`.
@@ -98,10 +100,21 @@ async fn plan_files<'a>(
     let located = contents::locate(&store.0.state(), then, wanted, request)?;
     plan.missing = missing(backup, request);
     plan.lacks_volume = (!plan.missing.is_empty()).into();
-    if let Some(Definition { job, .. }) = &mut definition {
+    if let Some(Definition { job, submission }) = &mut definition {
         let backup = defining(catalog, &selected);
         let (details, warnings) = (catalog.details(&backup.id), &mut selected.warnings);
         plan.record = prepare::find_record(job, state.as_ref(), &settings.key, &backup.id)?;
+        if !request.options.old_access
+            && cpu_bound(|| keep_access(store, job, plan.record.as_mut()))
+        {
+            // The job file would bring the old settings back.
+            *submission = None;
+            let hint = "hint: -old-access restores those of the backup";
+            warnings.push(format!(
+                "job {} keeps today's domains, public ports and logins; {hint}",
+                job.id
+            ));
+        }
         follow_data(&store.0.state(), then, job, &located);
         if pins::apply(job, &pins::of_writers(backup, details)) {
             let hint = pins::UPGRADE_HINT;
@@ -308,13 +321,14 @@ fn check_users(state: &State, plan: &Plan) -> NodeApiResult<()> {
 async fn describe(
     cx: &Backups,
     store: &Store,
+    catalog: &Catalog,
     plan: &Plan,
     Selection { backup, job, mut warnings, .. }: Selection<'_>,
 ) -> NodeApiResult<RestorePlan> {
     let users = plan.users(cx, store).await?;
     let (affected, mut volumes) = (plan.affected_jobs(store, &users), Vec::new());
     jobs::check_stop(store, &affected)?;
-    warnings.extend(jobs::shared(&users, job.as_ref()));
+    warnings.splice(..0, risks::of_plan(&store.0.state(), catalog, plan, &users, job.as_ref()));
     if store.0.state().cluster_id().unwrap_or_default() != backup.cluster_id {
         warnings.push(format!("backup {} is from another cluster", backup.id));
     }

@@ -95,10 +95,9 @@ pub(super) async fn stage_record(
     store: &Store,
     job: &JobKey,
     saved: Option<&Saved>,
-    replaced: Option<&Job>,
 ) -> NodeApiResult<()> {
     let Some(saved) = saved else { return Ok(()) };
-    saved.stage(store, job, &former(job, "record/"), replaced).await
+    saved.stage(store, job, &former(job, "record/"), None).await
 }
 
 pub(super) async fn write_variables(

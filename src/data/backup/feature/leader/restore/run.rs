@@ -14,7 +14,7 @@ use stead_sys::error::ErrorKind;
 
 use super::images::{self, Renamed};
 use super::jobs::{self, AffectedJob};
-use super::{Source, prepare, recent};
+use super::{Source, points, prepare, recent};
 use crate::feature::leader::queue::Operation;
 use crate::feature::leader::repository::on_node;
 use crate::feature::{Backups, node};
@@ -146,7 +146,9 @@ impl<'a> Run<'a> {
         self.journal.no_trash &= self.journal.damage.is_empty();
         self.journal.unchanged_index = Some(store.0.state().index());
         // A job may have changed before it was locked, or completed since.
-        self.lock_jobs(store).await
+        self.lock_jobs(store).await?;
+        Box::pin(points::stage(self.cx, store, self.source()?, &mut self.journal)).await?;
+        self.cx.engine.extend(store, self.lease()).await
     }
 
     async fn swap(&mut self, store: &Store) -> NodeApiResult<()> {
@@ -159,6 +161,7 @@ impl<'a> Run<'a> {
             on_node(store, &node, node::swap(self.cx, &node, &self.journal.id)).await?;
         }
         images::rename(self.cx, store, &self.journal.images).await?;
+        points::set_images(store, &self.journal.id).await?;
         if let Source::Backup { plan, .. } = source {
             plan.prepare_job(store).await?;
             if let Some(load) = &plan.load {
@@ -166,10 +169,8 @@ impl<'a> Run<'a> {
             }
             if let Some(definition) = &plan.definition {
                 let key = definition.job.key();
-                let replaced = store.0.state().job(&key).cloned();
                 jobs::define(store, definition).await?;
-                prepare::stage_record(store, &key, plan.record.as_ref(), replaced.as_deref())
-                    .await?;
+                prepare::stage_record(store, &key, plan.record.as_ref()).await?;
             }
         }
         self.journal.index = store.0.state().index();
@@ -185,7 +186,7 @@ impl<'a> Run<'a> {
         for AffectedJob { key, .. } in &self.journal.jobs {
             prepare::commit_record(self.cx, store, key).await?;
         }
-        Ok(())
+        points::add_versions(self.cx, store, &self.journal).await
     }
 
     async fn restart(&self, store: &Store) -> NodeApiResult<()> {
@@ -249,6 +250,8 @@ impl<'a> Run<'a> {
             };
             entries.extend(on_node(store, node, request).await?);
         }
+        let replaced = (phase == RestorePhase::Commit).then_some(entries.as_slice());
+        points::conclude(store, &self.journal, replaced).await?;
         self.journal.trashed = history::clip(&trashed::notice(&entries), MAX_TEXT_BYTES);
         Ok(())
     }

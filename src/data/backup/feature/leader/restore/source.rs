@@ -80,7 +80,11 @@ impl Source {
         }
     }
 
-    async fn users(&self, cx: &Backups, store: &Store) -> NodeApiResult<Vec<jobs::Users>> {
+    pub(super) async fn users(
+        &self,
+        cx: &Backups,
+        store: &Store,
+    ) -> NodeApiResult<Vec<jobs::Users>> {
         match self {
             Self::Backup { plan, .. } => plan.users(cx, store).await,
             Self::Trash(node, _) => jobs::users(cx, store, &[(node, self.replaced())]).await,
@@ -89,7 +93,7 @@ impl Source {
 
     /// Returns a warning about each replaced item that several jobs use.
     pub(crate) async fn shared(&self, cx: &Backups, store: &Store) -> NodeApiResult<Vec<String>> {
-        Ok(jobs::shared(&self.users(cx, store).await?, None))
+        Ok(super::risks::shared(&self.users(cx, store).await?, None))
     }
 
     /// Returns a warning for each job whose definition may not match the data from the trash.
@@ -104,16 +108,13 @@ impl Source {
             let job = store.0.state().job(key).cloned()?;
             let has_files = project_files::uses(store, &job).iter().any(is_put_back);
             let hint = match project::directory(&job).filter(|_| has_files) {
-                Some(dir) => format!(
-                    "run `stead compose up` in {dir} to apply the files, and `stead job upgrade` \
-                     if a restore has set older images"
-                ),
+                Some(dir) => format!("run `stead compose up` in {dir} to apply the files"),
                 None if undoes_restore => {
-                    "to undo `restore -job`, also use `stead job revert`".to_owned()
+                    "`stead undo` also returns those; see `stead history`".to_owned()
                 }
                 None => return None,
             };
-            Some(format!("job {} keeps its definition, values and images; hint: {hint}", job.id))
+            Some(format!("job {} keeps its definition and values; hint: {hint}", job.id))
         };
         jobs.iter().filter_map(warning).collect()
     }
