@@ -170,6 +170,9 @@ impl<'a> FeatureRequest<'a> {
     }
 }
 
+/// Starts each warning of a feature that is a risk. A submission with `?risks=false` gets none.
+pub const RISK_PREFIX: &str = "risk: ";
+
 /// The body of a successful response.
 pub enum FeatureResponse {
     /// A JSON document.

@@ -112,6 +112,8 @@ pub struct Server {
     inner: Arc<Inner>,
     /// ID of the lease that the commands of this handle pass.
     holder: Option<Arc<str>>,
+    /// Whether its commands may use the reserve of a full disk, even without a lease.
+    is_urgent: bool,
 }
 
 #[derive(Debug)]
@@ -170,7 +172,7 @@ impl Server {
             rsa_generation: Arc::new(Semaphore::new(1)),
             token_files: Mutex::default(),
         };
-        let server = Self { inner: Arc::new(inner), holder: None };
+        let server = Self { inner: Arc::new(inner), holder: None, is_urgent: false };
         let tasks = &server.inner.tasks;
         tasks.spawn("clock jumps", delays::follow_jumps(server.clone(), tasks.stop_token()));
         tasks.spawn(

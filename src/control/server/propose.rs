@@ -42,7 +42,11 @@ impl Server {
             let expected = pending_triggers(&intent);
             let timer = metrics::proposal_timer(&intent);
             // An operation that has filled the disk must be able to undo its changes.
-            let proposed = server.inner.raft.submit_with(intent, server.holds_lease()).await;
+            let proposed = server
+                .inner
+                .raft
+                .submit_with(intent, server.is_urgent || server.holds_lease())
+                .await;
             drop((timer, ticket));
             let (index, reply) = proposed.map_err(ServerError::Propose)?;
             metrics::count_rejections(&reply);

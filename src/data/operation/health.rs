@@ -13,6 +13,8 @@ use stead_model::{
     JobType, MonotonicTime, Nanos, TaskGroup, container, fault, project, sleep,
 };
 
+/// Time within which new code that crashes has its verdict. Other work on the job waits this long.
+pub const VERDICT_TIME: std::time::Duration = std::time::Duration::from_secs(45);
 /// The deadline of a group without an `update` block.
 const DEFAULT_DEADLINE: Nanos = Nanos::from_secs(300);
 /// Time after which a deployment that has not ended, such as a paused one, counts as failed.
@@ -151,8 +153,10 @@ impl Observer {
         let waiting = new().filter(|(_, it)| it.restarts > 0 && it.state == TaskPhase::Pending);
         let (name, task) = waiting.max_by_key(|(_, it)| it.restarts)?;
         let failing = now.since(*self.failing.get_or_insert(now));
-        let may_await_peer =
-            sleep::Settings::of(view.job).is_some() || new().any(|(other, _)| other != name);
+        let mut jobs = view.wanted().filter_map(|it| it.job.as_deref());
+        let may_wake_peer =
+            jobs.any(|job| job.task_groups.len() > 1 && sleep::Settings::of(job).is_some());
+        let may_await_peer = may_wake_peer || new().any(|(other, _)| other != name);
         fault::keeps_crashing(task.restarts, failing, may_await_peer)
             .then(|| format!("task {name:?} keeps crashing"))
     }

@@ -86,6 +86,7 @@ pub(crate) enum Action<P> {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(crate) struct Machine<P> {
     phase: P,
     task: Task,

@@ -1,4 +1,4 @@
-//! Automatic image updates. [`feature`] performs them in the agent; the other modules only decide.
+//! Automatic image updates. [`feature`] finds them, and proposes each to the crate `change`.
 //!
 //! - [`policy`] reads a task's `meta` keys, with [`version`] for tags and [`window`] for times.
 //! - [`status`] decides from a registry check whether and when an image is replaced. `candidates`

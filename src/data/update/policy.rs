@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use stead_model::update_policy::invalid_value;
 pub use stead_model::update_policy::{KEY, KEYS, Mode, Policy, check_value, is_automatic};
-use stead_model::update_policy::{invalid_value, snapshot_tasks};
-use stead_model::{Job, JobType, project};
+use stead_model::{Job, JobType};
 use stead_sys::text::excerpt;
 
 use crate::spec::{self, ImageName};
@@ -24,25 +24,6 @@ fn all_meta(job: &Job) -> impl Iterator<Item = (&'static str, &str, &BTreeMap<St
 /// Returns whether the job sets [`KEY`] anywhere. It allocates nothing.
 pub fn is_mentioned(job: &Job) -> bool {
     all_meta(job).any(|(_, _, meta)| meta.contains_key(KEY))
-}
-
-/// Returns the result of [`snapshot_tasks`], and the indirect dependencies if it has the direct ones.
-pub(crate) fn all_snapshot_tasks(job: &Job, group: &str, task: &str) -> Vec<(String, String)> {
-    let (mut found, owners) = (snapshot_tasks(job, group, task), project::groups_by_task(job));
-    let mut pending: Vec<String> = found.iter().skip(1).map(|(_, name)| name.clone()).collect();
-    while let Some(name) = pending.pop() {
-        let Some(group) = owners.get(name.as_str()) else { continue };
-        let Some(task) = group.task(&name) else { continue };
-        for dependency in project::dependencies(group, task) {
-            let Some(owner) = owners.get(dependency.task) else { continue };
-            let entry = (owner.name.clone(), dependency.task.to_owned());
-            if !found.contains(&entry) {
-                pending.push(dependency.task.to_owned());
-                found.push(entry);
-            }
-        }
-    }
-    found
 }
 
 /// Returns the reasons to refuse a job.

@@ -117,7 +117,8 @@ pub struct Record {
     pub notified: Vec<String>,
     /// The images that ran before the first update, for a revert to a version without digests.
     pub originals: Vec<(Timestamp, Pin)>,
-    /// The pins of the latest version, for a job that is purged and submitted again.
+    /// The pins of the latest version, for a job that is purged and submitted again. A project has
+    /// them in its own record, unless 0.3.0 has purged it.
     pub pins: Vec<Pin>,
     /// Time at which the job was found to be purged, or zero.
     pub purged_at: Timestamp,

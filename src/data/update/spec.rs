@@ -49,9 +49,9 @@ pub fn apply_pins(job: &mut Job, pins: &[Pin]) -> Vec<String> {
         if submitted == *written {
             set_image(job, group, name, image);
             warnings.push(format!(
-                "task {name:?} keeps the image {shown}, which a move, an update or a restore set \
-                 in place of {written}; hint: to run another image, change `image`, or use `stead \
-                 job upgrade` or `stead job revert`"
+                "task {name:?} keeps the image {shown}, which a move, an update, an undo or a \
+                 restore set in place of {written}; hint: to run another image, change `image`, or \
+                 use `stead job upgrade`"
             ));
         } else if project::is_project(job) && image.split('@').next() == Some(submitted.as_str()) {
             // The Compose file has caught up with an update, whose digest was verified.
@@ -68,14 +68,7 @@ pub fn apply_pins(job: &mut Job, pins: &[Pin]) -> Vec<String> {
 
 /// Stops all groups.
 pub fn pause(job: &mut Job) {
-    pause_groups(job, |_| true);
-}
-
-/// Stops the groups whose name is selected.
-pub(crate) fn pause_groups(job: &mut Job, is_selected: impl Fn(&str) -> bool) {
-    for group in job.task_groups.iter_mut().filter(|it| it.count > 0 && is_selected(&it.name)) {
-        group.meta.insert(PAUSED_META.to_owned(), std::mem::take(&mut group.count).to_string());
-    }
+    stead_change::pause(job, |_| true);
 }
 
 /// Returns whether [`pause`] has stopped a group.
@@ -83,15 +76,9 @@ pub fn is_paused(job: &Job) -> bool {
     job.task_groups.iter().any(|group| job_meta::paused_count(group).is_set())
 }
 
-/// Undoes [`pause`]. A group that was scaled meanwhile keeps its count. `max_count` limits the
-/// restored counts, because a submitted job can set [`PAUSED_META`] too.
+/// Undoes [`pause`], with counts of at most `max_count`.
 pub fn resume(job: &mut Job, max_count: i64) {
-    for group in &mut job.task_groups {
-        let count = group.meta.remove(PAUSED_META).and_then(|count| count.parse::<i64>().ok());
-        if let Some(count) = count.filter(|_| group.count == 0) {
-            group.count = count.min(max_count).max(0);
-        }
-    }
+    stead_change::resume(job, max_count);
 }
 
 /// Returns the highest count of a group, including those that [`pause`] has replaced.

@@ -25,22 +25,6 @@ fn time(text: &str) -> Timestamp {
 }
 
 #[test]
-fn a_snapshot_includes_indirect_dependencies() {
-    let needs = [("web", "api"), ("api", "db"), ("db", "api"), ("cron", "db")];
-    let groups = needs.map(|(name, other)| {
-        let meta = json!({ "stead_depends_on": format!("{other}:started") });
-        json!({ "Name": name, "Tasks": [{ "Name": name, "Meta": meta }] })
-    });
-    for (value, expected) in [("dependencies", "web api db"), ("true", "web")] {
-        let job = json!({ "Meta": { "stead_auto_update_snapshot": value }, "TaskGroups": groups });
-        let job: Job = serde_json::from_value(job).unwrap();
-        let found = policy::all_snapshot_tasks(&job, "web", "web");
-        let names: Vec<String> = found.into_iter().map(|(_, task)| task).collect();
-        assert_eq!(names.join(" "), expected);
-    }
-}
-
-#[test]
 fn tags_keep_their_form() {
     let tags = "latest 16 17 20240101 16.4 16.10 17.1 18.0-rc1 16.5-alpine 17.0-alpine v1.2.4 \
                 v1.3.0 v2.0.0 1.9.9 pg17";

@@ -43,6 +43,9 @@ pub(super) enum Command {
         /// Name of a second node that builds the images, before a move to that node
         #[arg(long, value_name = "NODE")]
         build_on: Option<String>,
+        /// Confirm the risks of the commit
+        #[arg(long, short)]
+        yes: bool,
         /// Return without waiting for the result
         #[arg(long)]
         detach: bool,
@@ -137,10 +140,11 @@ pub(super) async fn run(command: Command, client: &Client) -> Outcome {
             let change = Change { url, accepts_host_key: accept_host_key, ..Change::default() };
             save(client, &target, change, settings).await
         }
-        Command::Deploy { target, commit, build_on, detach } => {
+        Command::Deploy { target, commit, build_on, yes, detach } => {
             let query = [
                 ("commit", commit.as_deref().unwrap_or_default()),
                 ("build_on", build_on.as_deref().unwrap_or_default()),
+                ("accept", if yes { "true" } else { "" }),
             ];
             let before = client.call(target.at(v1::deploy_repository).query(&query), WRITE).await?;
             output::line(format!("Requested a deployment of {}", before.name));
@@ -240,6 +244,12 @@ async fn follow(client: &Client, target: &Target, before: &Repository) -> Outcom
         match own.status.as_str() {
             Deployment::DEPLOYING => {}
             Deployment::DEPLOYED => return Ok(0),
+            Deployment::HELD => {
+                own.message.lines().for_each(|line| output::note(format!("risk: {line}")));
+                let hint = format!("confirm it with `stead git deploy -yes {}`", now.name);
+                return Err(Failure::new(format!("Commit {} is held", short_commit(&own.commit)))
+                    .hint(hint));
+            }
             _ => return Err(Failure::new(format!("Commit {} failed", short_commit(&own.commit)))),
         }
     }

@@ -16,6 +16,7 @@ mod alloc_failures;
 mod app;
 mod audit;
 pub mod backup;
+mod change;
 mod check;
 pub mod client;
 mod compat;
@@ -158,6 +159,7 @@ enum Command {
     /// Deploy projects and jobs from git repositories
     #[command(subcommand)]
     Git(git::Command),
+    History(change::history::HistoryArgs),
     /// Manage a node's container images
     #[command(subcommand)]
     Image(image::Command),
@@ -217,6 +219,7 @@ enum Command {
     #[command(subcommand)]
     Trash(trash::Command),
     Ui(ui::Args),
+    Undo(change::history::UndoArgs),
     /// Invite, reset or remove the users of the web UI
     #[command(subcommand)]
     User(user::Command),
@@ -456,6 +459,8 @@ async fn run_async(command: Command, connection: &Connection, host: &Host) -> Ou
         Command::Backup(command) => Box::pin(backup::run(command, connection, host)).await,
         Command::Check(args) => check::run(args, connection).await,
         Command::Compose(args) => Box::pin(compose::run(*args, connection)).await,
+        Command::History(args) => Box::pin(change::history::list(args, connection)).await,
+        Command::Undo(args) => Box::pin(change::history::undo(args, connection)).await,
         Command::Project(command) => Box::pin(project::run(command, connection)).await,
         Command::Connect(command) => connect::run(command, connection).await,
         Command::Deployment(command) => deployment::run(command, connection).await,

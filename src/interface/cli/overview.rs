@@ -17,7 +17,7 @@ First steps:
 const TASKS: [(&str, &str); 8] = [
     ("Run apps", "app compose project git job image var import"),
     ("Inspect and debug", "status logs exec ui doctor alloc deployment eval monitor"),
-    ("Protect data", "backup volume trash operation alert"),
+    ("Protect data", "history undo backup volume trash operation alert"),
     ("Connect services", "ingress service mesh connect"),
     ("Control access", "user audit acl login namespace tls"),
     ("Manage servers", "setup node server operator scaling system agent agent-info config check"),

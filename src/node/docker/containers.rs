@@ -238,6 +238,7 @@ fn status(container: &Container, now: Timestamp) -> String {
         (State::Running, Some(health)) => {
             format!("Up {} ({})", since(container.started), health.as_str())
         }
+        (State::Restarting, _) if container.finished.is_never() => "Restarting".to_owned(),
         (State::Restarting, _) => format!("Restarting ({code}) {} ago", since(container.finished)),
         (State::Exited, _) if container.spec.labels.contains_key(crate::SLEEPING_LABEL) => {
             format!("Exited ({code}) {} ago (sleeping)", since(container.finished))

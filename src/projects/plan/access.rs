@@ -250,6 +250,7 @@ fn with_login(text: &str, service: Option<&str>, value: &str) -> Vec<String> {
         }
     }
     let Some(name) = service else {
+        found.extend(text.trim_start().strip_prefix('{').map(|rest| format!("{{{entry}, {rest}")));
         found.push(format!("{}\n{entry}\n", text.strip_suffix('\n').unwrap_or(text)));
         return found;
     };

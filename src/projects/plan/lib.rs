@@ -19,3 +19,4 @@ pub mod risk;
 mod service;
 #[cfg(test)]
 mod tests;
+pub mod version;

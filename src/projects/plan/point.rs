@@ -35,7 +35,11 @@ impl Image {
             let own = containers.iter().filter(|it| {
                 (&it.group, &it.service, &it.image) == (&image.group, &image.task, &image.reference)
             });
-            image.id = own.map(|it| it.image_id.clone()).max().unwrap_or_default();
+            image.id = own
+                .filter(|it| !it.image_id.is_empty())
+                .max_by_key(|it| it.started_at)
+                .map(|it| it.image_id.clone())
+                .unwrap_or_default();
         }
         all
     }
@@ -102,4 +106,6 @@ pub struct Point {
     pub shared: BTreeSet<String>,
     /// Whether it is still beside the volumes. `volumes` then has their host paths.
     pub is_staged: bool,
+    /// Whether a rollback has replaced it. It belongs to a version that does not work.
+    pub has_failed: bool,
 }

@@ -104,6 +104,8 @@ pub struct Caution {
     pub setting: Option<bool>,
     /// Whether a release after 0.3.0 has created the project or the repository.
     pub is_new: bool,
+    /// See [`crate::version::Version::keeps_access`].
+    pub keeps_access: bool,
 }
 
 /// Decides whether a change with these risks proceeds.
@@ -115,6 +117,7 @@ pub fn decide(origin: Origin, risks: &[Risk], consent: &Consent, caution: Cautio
             return Decision::Proceed;
         }
         (Consent::Given(_), _) => true,
+        _ if caution.keeps_access && risks.iter().any(|it| it.kind == Kind::Opens) => true,
         // No release has updated an app without its snapshot.
         (_, Origin::Update) if risks.iter().any(|it| it.kind == Kind::NoWayBack) => true,
         (_, Origin::Commit | Origin::Update) => caution.setting.unwrap_or(caution.is_new),

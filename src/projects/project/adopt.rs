@@ -56,17 +56,6 @@ pub(crate) async fn append(record: &mut Record) -> NodeApiResult<()> {
     record.append(&definition, "stead", "Reconstructed from the job").await.map(drop)
 }
 
-/// Copies the job into the head while its file is reconstructed. Returns whether that has changed.
-pub(crate) async fn keep_job(record: &mut Record) -> NodeApiResult<bool> {
-    let Some((entry, job)) = record.current().zip(record.job()) else { return Ok(false) };
-    let copy = if is_reconstructed(&record.definition(entry)?) {
-        Some(record.write(json!(*job), record.head.job.as_ref()).await?)
-    } else {
-        None
-    };
-    Ok(std::mem::replace(&mut record.head.job, copy) != record.head.job)
-}
-
 /// Submits the kept job after a purge, with its variables. Returns the ID of the evaluation, or
 /// `None` if no job is kept or its volumes have left its node.
 pub(crate) async fn resubmit(session: &Session, record: &Record) -> NodeApiResult<Option<String>> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 use stead_api_client::v1;
+use stead_compose::calls;
 use stead_compose::record::{Applied, Edit};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
@@ -16,7 +17,7 @@ use stead_model::{Job, project};
 use stead_sys::error::ErrorKind;
 
 use crate::adopt;
-use crate::apply::{self, applied};
+use crate::install::applied;
 use crate::session::Session;
 
 fn containers(session: &Session, job: &Job) -> Vec<Container> {
@@ -46,7 +47,7 @@ pub(crate) async fn start(session: &Session) -> NodeApiResult<Applied> {
     let expected_version = Some(record.require_current()?.version.number);
     let Some(job) = record.job() else {
         let edit = Edit { expected_version, note: "Start".to_owned(), ..Edit::default() };
-        return Box::pin(apply::save(session, &edit)).await;
+        return session.send(calls::edit_project(&session.key.id).body(&edit)).await;
     };
     if !job.stop && !containers(session, &job).iter().any(Container::needs_start) {
         if containers(session, &job).iter().any(|it| it.state == State::Sleeping) {

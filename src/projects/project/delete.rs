@@ -66,6 +66,7 @@ pub(crate) async fn follow_namespace(record: &mut Record) -> NodeApiResult<()> {
         return Ok(());
     }
     if !record.is_orphan() {
+        crate::points::keep_last(&record.store, &record.key, 0).await?;
         let mut deletion = record.head.deletion.take().unwrap_or_default();
         deletion.has_host_data |= has_host_data(record);
         let volumes = Some(record.write(json!([]), None).await?);
@@ -82,7 +83,7 @@ pub(crate) async fn follow_namespace(record: &mut Record) -> NodeApiResult<()> {
 
 /// Whether the record has the only copy of passwords that data in a host path may need.
 fn has_host_data(record: &Record) -> bool {
-    let Some(job) = record.job() else { return false };
+    let Ok(Some(job)) = record.last_job() else { return false };
     job.task_groups.iter().flat_map(|group| &group.tasks).any(may_mount_host_paths)
 }
 
@@ -166,6 +167,7 @@ pub(crate) async fn expire(record: &mut Record) -> NodeApiResult<()> {
         (false, Some(since)) if min_age_secs(since) > RETENTION_SECONDS => {
             *deletion = Deletion::default();
             record.head.entries.clear();
+            crate::points::keep_last(&record.store, &record.key, 0).await?;
         }
         _ => return Ok(()),
     }

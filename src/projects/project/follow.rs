@@ -24,7 +24,7 @@ use stead_sys::error::ErrorKind;
 use crate::fingerprint::fingerprint;
 use crate::store::Pending;
 use crate::variables::{self, Managed};
-use crate::{Entry, Projects, Record, adopt, delete, edit};
+use crate::{Entry, Projects, Record, delete, edit};
 
 /// Fails while an operation holds the project's job.
 pub(crate) fn check_lease(store: &Store, key: &JobKey) -> NodeApiResult<()> {
@@ -45,11 +45,8 @@ pub(crate) async fn settle(store: &Store, key: &JobKey) -> NodeApiResult<Record>
         }
         _ => {}
     }
-    if record.current().is_some() {
-        let has_moved = record.note_node();
-        if Box::pin(adopt::keep_job(&mut record)).await? || has_moved {
-            record.save().await?;
-        }
+    if record.current().is_some() && record.note_job().await? {
+        record.save().await?;
     }
     Ok(record)
 }
@@ -60,7 +57,7 @@ pub(crate) async fn begin(
     entry: Option<Entry>,
     written: &Managed,
 ) -> NodeApiResult<()> {
-    let stored = variables::read(record)?;
+    let stored = variables::read_all(record)?;
     let variables = record.write(json!([&stored, written]), None).await?;
     record.head.pending = Some(Pending { job: record.fingerprint(), variables, entry });
     record.save().await

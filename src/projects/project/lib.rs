@@ -2,23 +2,25 @@
 //! job with the caller's permissions.
 //!
 //! ```text
-//! routes ─▶ edit ─▶ plan ─▶ apply ─▶ store ◀─ follow ◀─ reverts of the job, interrupted changes
-//!    └────▶ read, control, delete      └─── adopt, restore
+//! edit ─▶ plan ─▶ draft ─▶ (the crate `change`) ─▶ install ─▶ store ◀─ follow ◀─ reverts of the job
+//! routes ─▶ read, control, delete                               └─── adopt, restore
 //! ```
 //!
 //! [`stead_compose::record`] has the requests and responses.
 
 mod adopt;
 mod api;
-mod apply;
 mod control;
 mod delete;
 mod describe;
+#[doc(hidden)]
+pub mod draft;
 mod edit;
 mod feature;
 mod fingerprint;
 mod follow;
 mod images;
+mod install;
 mod plan;
 #[doc(hidden)]
 pub mod points;
@@ -29,6 +31,7 @@ mod session;
 mod store;
 pub mod user_namespace;
 mod variables;
+mod versions;
 mod volumes;
 
 pub use api::CallerApi;

@@ -11,6 +11,7 @@ use stead_compose::{Project, stored};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::Job;
+use stead_plan::point::Image;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::cpu_bound;
 use stead_sys::{clock, ids};
@@ -30,18 +31,11 @@ pub(crate) fn current_number(record: &Record) -> u64 {
     record.current().map_or(0, |entry| entry.version.number)
 }
 
-/// `PUT project/NAME/plan`.
-pub(crate) async fn preview(session: &Session, edit: &Edit) -> NodeApiResult<Preview> {
-    let (_, record) = session.open_for(edit).await?;
-    match prepare(session, &record, edit).await {
-        Ok(prepared) => Ok(prepared.preview),
-        Err(rejection) if matches!(rejection.kind, ErrorKind::Denied | ErrorKind::Unavailable) => {
-            Err(rejection.into())
-        }
-        Err(Rejection { problems: errors, .. }) => {
-            Ok(Preview { version: current_number(&record), errors, ..Preview::default() })
-        }
-    }
+/// The parts of an undo that exceed a revert.
+#[derive(Clone, Copy)]
+pub(crate) struct Return<'a> {
+    pub(crate) images: &'a [Image],
+    pub(crate) keeps_access: bool,
 }
 
 /// Fails if the edit was made for another version, or if the name belongs to a plain job.
@@ -78,23 +72,32 @@ pub(crate) async fn prepare(
     session: &Session,
     record: &Record,
     edit: &Edit,
+    undo: Option<Return<'_>>,
 ) -> Result<Prepared, Rejection> {
-    let mut work = Box::pin(derive(session, record, edit));
+    let mut work = Box::pin(derive(session, record, edit, undo));
     poll_fn(|cx| cpu_bound(|| work.as_mut().poll(cx))).await
 }
 
-async fn derive(session: &Session, record: &Record, edit: &Edit) -> Result<Prepared, Rejection> {
+async fn derive(
+    session: &Session,
+    record: &Record,
+    edit: &Edit,
+    undo: Option<Return<'_>>,
+) -> Result<Prepared, Rejection> {
     check_target(record, edit)?;
     if !record.head.entries.is_empty() {
         session.require_secrets()?;
     }
     let (name, job) = (&*record.key.id, record.job());
     let old = record.current().map(|entry| record.definition(entry)).transpose()?;
-    let (mut definition, mut warnings) = edited(record, old.as_ref(), edit)?;
+    let (mut definition, mut warnings) = edited(record, old.as_ref(), edit, undo)?;
     let old_project =
         old.as_ref().and_then(|old| stored::load(name, old).ok()).map(|it| it.project);
     let loaded = stored::load(name, &definition)?;
     let (project, mut choices) = (&loaded.project, stored::choices(&definition));
+    if undo.is_some() {
+        choices.orphans = deploy::Orphans::Remove;
+    }
     if let Some(old) = &old {
         edit::check_data(old, old_project.as_ref(), &definition)?;
         if let Some((job, old_project)) = job.as_deref().zip(old_project.as_ref()) {
@@ -124,8 +127,15 @@ async fn derive(session: &Session, record: &Record, edit: &Edit) -> Result<Prepa
         adopt::check(session, old, &definition, &request).await?;
     }
     let api = &session.api();
-    let plan = Box::pin(deploy::plan_with(api, &loaded, &request, &choices)).await?;
-
+    let mut plan = Box::pin(deploy::plan_with(api, &loaded, &request, &choices)).await?;
+    let running = job.as_deref().map(Image::all).unwrap_or_default();
+    for image in undo.iter().flat_map(|it| it.images) {
+        if let Some(service) = project.service(&image.task)
+            && image.find_in(&running).is_none_or(|it| it.reference != image.reference)
+        {
+            plan.set_image(&image.task, service.image.as_str(), &image.reference);
+        }
+    }
     if !edit.ignores_docker_data {
         let (switch, listed) = ("\"Ignore data in Docker\"", ready(Vec::new()));
         let checked = deploy::check_docker_data(api, project, &plan, switch, listed);
@@ -145,6 +155,7 @@ fn edited(
     record: &Record,
     old: Option<&Definition>,
     edit: &Edit,
+    undo: Option<Return<'_>>,
 ) -> Result<(Definition, Vec<Problem>), Rejection> {
     let (mut base, mut warnings) = (old.cloned().unwrap_or_default(), Vec::new());
     if let Some(entry) = record.current() {
@@ -163,7 +174,13 @@ fn edited(
     }
     if let Some(number) = edit.revert_to {
         base = record.definition(record.entry(number)?)?;
-        old.map_or(Ok(()), |old| edit::check_revert(&old.source, &base.source))?;
+        match (old, undo) {
+            (Some(old), None) => edit::check_revert(&old.source, &base.source)?,
+            (Some(old), Some(Return { keeps_access: true, .. })) => {
+                stead_plan::access::keep_definition(old, &mut base);
+            }
+            _ => {}
+        }
         if is_reconstructed(&base) {
             warnings.push(problem::plain(
                 "that version's file is reconstructed, and lacks any hooks, links, fixed addresses \

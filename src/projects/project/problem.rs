@@ -40,7 +40,7 @@ fn reword(text: &str) -> String {
 }
 
 /// Creates a problem without a location from a text that may end with `; hint: …`.
-pub(crate) fn plain(text: &str) -> Problem {
+pub fn plain(text: &str) -> Problem {
     let (message, hint) = split_hint(text);
     Problem { message: reword(message), hint: hint.map(reword), ..Problem::default() }
 }
@@ -79,9 +79,10 @@ fn with_hint(message: String, hint: Option<String>) -> String {
 
 /// The reasons why an edit cannot be applied.
 #[derive(Debug)]
-pub(crate) struct Rejection {
-    pub(crate) kind: ErrorKind,
-    pub(crate) problems: Vec<Problem>,
+#[non_exhaustive]
+pub struct Rejection {
+    pub kind: ErrorKind,
+    pub problems: Vec<Problem>,
 }
 
 impl From<NodeApiError> for Rejection {

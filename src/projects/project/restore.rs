@@ -78,6 +78,7 @@ pub async fn commit(
     let _guard = projects.lock(key).await;
     let mut record = Record::read(store, key)?;
     if restored == record.fingerprint() {
+        record.head.keeps_access = true;
         let text: String = store.list::<String>(&format!("{prefix}text/"))?.into_values().collect();
         let damaged = |_| fail(ErrorKind::Internal, format!("the record `{prefix}` is damaged"));
         let (saved, number, _): (Saved, u64, IgnoredAny) =
@@ -85,7 +86,9 @@ pub async fn commit(
         let is_added =
             record.current().is_some_and(|it| it.version.number > number && it.job == restored);
         if let Some(definition) = saved.definition.as_ref().filter(|_| !is_added) {
-            record.append(definition, "stead", &saved.note).await?;
+            record
+                .append_as(definition, "stead", &saved.note, &format!("restore of {number}"))
+                .await?;
         }
         let is_current =
             saved.definition.is_none() && record.current().is_some_and(|it| it.job == restored);
@@ -139,7 +142,7 @@ pub async fn note(
     let Some((Ok(definition), old)) = entry.map(|it| (record.definition(it), it.clone())) else {
         return Ok(());
     };
-    record.append(&definition, "stead", cause).await?;
+    record.append_as(&definition, "stead", cause, &format!("restore of {number}")).await?;
     // A direct edit of the job or its variables must stay recognizable.
     if let Some(new) = record.head.entries.last_mut() {
         (new.job, new.variables) = (old.job, old.variables);

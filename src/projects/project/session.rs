@@ -23,16 +23,21 @@ use crate::{CallerApi, Projects, Record, follow, problem};
 
 const MAX_NAME_BYTES: usize = 255;
 
-pub(crate) struct Session {
+#[derive(Debug)]
+#[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
+pub struct Session {
     projects: Arc<Projects>,
-    pub(crate) store: Store,
-    pub(crate) key: JobKey,
-    pub(crate) caller: Caller,
+    pub store: Store,
+    pub key: JobKey,
+    pub caller: Caller,
     pub(crate) may_read_secrets: bool,
-    is_management: bool,
+    pub is_management: bool,
+    /// Whether its drafts are only shown, and so need no permission to write.
+    pub(crate) only_plans: bool,
 }
 
-pub(crate) fn namespace<'a>(request: &FeatureRequest<'a>) -> &'a str {
+pub fn namespace<'a>(request: &FeatureRequest<'a>) -> &'a str {
     Some(request.param("namespace")).filter(|name| !name.is_empty()).unwrap_or("default")
 }
 
@@ -49,8 +54,31 @@ impl Session {
         projects: &Arc<Projects>,
         request: &FeatureRequest<'_>,
     ) -> NodeApiResult<Self> {
-        let (store, name, namespace) = (projects.cx.store()?, request.id(), namespace(request));
-        if !is_valid_name(name) {
+        Self::named(projects, request, request.id())
+    }
+
+    /// Returns the session of a caller whose permission to read the project's values is checked.
+    pub fn granted(projects: &Arc<Projects>, key: JobKey, caller: Caller) -> NodeApiResult<Self> {
+        let (store, projects) = (projects.cx.store()?, Arc::clone(projects));
+        Ok(Self {
+            projects,
+            store,
+            key,
+            caller,
+            may_read_secrets: true,
+            is_management: false,
+            only_plans: false,
+        })
+    }
+
+    /// Returns the session for a project, or for an existing job of any name.
+    pub fn named(
+        projects: &Arc<Projects>,
+        request: &FeatureRequest<'_>,
+        name: &str,
+    ) -> NodeApiResult<Self> {
+        let (store, namespace) = (projects.cx.store()?, namespace(request));
+        if !is_valid_name(name) && store.0.state().job(&JobKey::new(namespace, name)).is_none() {
             let text = format!(
                 "invalid project name `{}`: expected up to {MAX_NAME_BYTES} lower-case letters, \
                  digits, `-` and `_`, starting with a letter or digit",
@@ -67,7 +95,21 @@ impl Session {
         let may_read_secrets = may_read_secrets(request, &store, &key)?;
         let (projects, caller) = (Arc::clone(projects), Caller::of(request));
         let is_management = request.allows(Permission::Management);
-        Ok(Self { projects, store, key, caller, may_read_secrets, is_management })
+        Ok(Self {
+            projects,
+            store,
+            key,
+            caller,
+            may_read_secrets,
+            is_management,
+            only_plans: false,
+        })
+    }
+
+    /// Returns a session whose drafts must not be installed.
+    #[must_use]
+    pub fn for_plan(self) -> Self {
+        Self { only_plans: true, ..self }
     }
 
     pub(crate) fn require_secrets(&self) -> NodeApiResult<()> {
@@ -86,10 +128,7 @@ impl Session {
     }
 
     /// Like [`Self::open`], with only the versions that `edit` may use.
-    pub(crate) async fn open_for(
-        &self,
-        edit: &Edit,
-    ) -> NodeApiResult<(OwnedMutexGuard<()>, Record)> {
+    pub async fn open_for(&self, edit: &Edit) -> NodeApiResult<(OwnedMutexGuard<()>, Record)> {
         let (guard, mut record) = self.open().await?;
         if !self.is_management || edit.revert_to.is_none() {
             record.forget_orphan();
@@ -103,7 +142,7 @@ impl Session {
     }
 
     /// Sends a request in the project's namespace.
-    pub(crate) async fn send<T: DeserializeOwned>(&self, call: Call<T>) -> NodeApiResult<T> {
+    pub async fn send<T: DeserializeOwned>(&self, call: Call<T>) -> NodeApiResult<T> {
         let call = call.namespace(&self.key.namespace);
         call.send(&Adapter(&self.api())).await.map_err(problem::of_api)
     }

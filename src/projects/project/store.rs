@@ -49,11 +49,21 @@ pub struct Entry {
     pub version: Version,
     /// The fingerprint of the job that runs this version.
     pub(crate) job: String,
-    files: Blob,
+    pub(crate) files: Blob,
     /// The definition without its files.
-    rest: Blob,
+    pub(crate) rest: Blob,
     /// The variables that the job reads.
     pub(crate) variables: Blob,
+    /// `None` in a version of 0.3.0, and in one that no change has installed or replaced.
+    #[serde(default)]
+    pub(crate) images: Option<Blob>,
+    /// The step of an operation that has added it.
+    #[serde(default)]
+    pub(crate) step: String,
+    /// Whether its new code has failed.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub has_failed: bool,
 }
 
 impl Entry {
@@ -63,7 +73,8 @@ impl Entry {
 
     /// Returns the same contents as a new version.
     pub(crate) fn again(&self, author: &str, note: &str) -> Self {
-        Self { version: unnumbered(author, note), ..self.clone() }
+        let version = unnumbered(author, note);
+        Self { version, images: None, step: String::new(), has_failed: false, ..self.clone() }
     }
 }
 
@@ -101,16 +112,23 @@ pub(crate) struct Head {
     pub(crate) deletion: Option<Deletion>,
     /// ID of the job's last node, for a start after the job was purged.
     pub(crate) node: Option<String>,
-    /// The last job of a reconstructed file, which may not describe all of it.
+    /// The last job, with its images and its access settings. It outlasts a purge.
     pub(crate) job: Option<Blob>,
     /// See [`crate::images`].
     pub(crate) restores: Option<Blob>,
+    pub(crate) holds_risks: bool,
+    /// See [`stead_plan::version::Version::keeps_access`].
+    pub(crate) keeps_access: bool,
 }
 
 impl Head {
     fn blobs(&self) -> BTreeSet<&Blob> {
         let pending = self.pending.iter().filter_map(|it| it.entry.as_ref());
-        let of_entries = self.entries.iter().chain(pending).flat_map(Entry::blobs);
+        let of_entries = self
+            .entries
+            .iter()
+            .chain(pending)
+            .flat_map(|it| it.blobs().into_iter().chain(&it.images));
         let of_deletion = self.deletion.iter().filter_map(|it| it.volumes.as_ref());
         of_entries
             .chain(self.pending.iter().map(|it| &it.variables))
@@ -125,8 +143,13 @@ impl Head {
         let was_deleted = self.deletion.take().is_some();
         let last = self.entries.last();
         let number = last.map_or(0, |last| last.version.number);
-        if !was_deleted && last.is_some_and(|it| it.job == entry.job && it.blobs() == entry.blobs())
-        {
+        let is_same = |it: &Entry| {
+            let has_same_images = entry.images.is_none() || it.images == entry.images;
+            it.job == entry.job
+                && it.blobs() == entry.blobs()
+                && if entry.step.is_empty() { has_same_images } else { it.step == entry.step }
+        };
+        if !was_deleted && last.is_some_and(is_same) {
             return number;
         }
         entry.version.number = number + 1;
@@ -235,9 +258,20 @@ impl Record {
         author: &str,
         note: &str,
     ) -> NodeApiResult<u64> {
+        self.append_as(definition, author, note, "").await
+    }
+
+    /// Like [`Self::append`] for the `step` of an operation, which gets a version in any case.
+    pub(crate) async fn append_as(
+        &mut self,
+        definition: &Definition,
+        author: &str,
+        note: &str,
+        step: &str,
+    ) -> NodeApiResult<u64> {
         self.forget_orphan();
         let entry = self.stage(definition, &variables::read(self)?, author, note).await?;
-        self.commit(entry).await
+        self.commit(Entry { step: step.to_owned(), ..entry }).await
     }
 
     pub(crate) fn is_orphan(&self) -> bool {
@@ -293,6 +327,9 @@ impl Record {
         Ok(Entry {
             version: unnumbered(author, note),
             job: String::new(),
+            images: None,
+            step: String::new(),
+            has_failed: false,
             files: self.write(json!(files), last.map(|it| &it.files)).await?,
             rest: self.write(json!(rest), last.map(|it| &it.rest)).await?,
             variables: self.write(json!(variables), last.map(|it| &it.variables)).await?,
@@ -302,17 +339,22 @@ impl Record {
     /// Makes `entry` the version of the stored job, and returns its number.
     pub(crate) async fn commit(&mut self, entry: Entry) -> NodeApiResult<u64> {
         self.head.pending = None;
-        self.note_node();
+        self.note_job().await?;
         let job = self.fingerprint();
         let number = self.head.push(Entry { job, ..entry });
         self.save().await.map(|()| number)
     }
 
-    /// Copies the job's node into the head. Returns whether it has changed.
-    pub(crate) fn note_node(&mut self) -> bool {
-        let Some(job) = self.job() else { return false };
-        let node = stead_compose::convert::Options::of_job(&job).node;
-        std::mem::replace(&mut self.head.node, node) != self.head.node
+    /// Copies the job and its node into the head. Returns whether that has changed.
+    pub(crate) async fn note_job(&mut self) -> NodeApiResult<bool> {
+        let Some(job) = self.job() else { return Ok(false) };
+        self.head.node = stead_compose::convert::Options::of_job(&job).node;
+        let kept = self.head.job.as_ref().and_then(|it| self.load::<Job>(it).ok());
+        if kept.is_some_and(|it| (it.create_index, it.version) == (job.create_index, job.version)) {
+            return Ok(false);
+        }
+        self.head.job = Some(self.write(json!(*job), None).await?);
+        Ok(true)
     }
 
     /// Writes a blob, unless the `earlier` one has the same value.
@@ -398,7 +440,16 @@ mod tests {
             for number in 1..=100_u64 {
                 let blob = || Blob { id: format!("{number:016x}"), bytes };
                 let (version, job) = (unnumbered(&long, &long), "f".repeat(64));
-                let entry = Entry { version, job, files: blob(), rest: blob(), variables: blob() };
+                let entry = Entry {
+                    version,
+                    job,
+                    files: blob(),
+                    rest: blob(),
+                    variables: blob(),
+                    images: None,
+                    step: format!("{number:045}"),
+                    has_failed: false,
+                };
                 assert_eq!(head.push(entry.clone()), number);
                 assert_eq!(head.push(entry), number, "an unchanged version is not added");
             }

@@ -52,6 +52,7 @@ pub(super) fn assemble(cx: &Arc<Context>, config: &Config, reloader: &Arc<Reload
     let recovery = Arc::new(AgentRecovery(config.clone()));
     let backups = all.add(Backups::new(cx, &alerts, &engine, &projects, recovery));
     let updates = all.add(Updates::new(cx, &alerts, &backups));
+    all.add(stead_change::Changes::new(cx, &backups, &projects));
     all.add(Moves::new(cx, &backups, &updates));
     all.add(stead_git::feature::Git::new(cx, &alerts, &engine));
     all.add(stead_reach::feature::Reach::new(cx, config.acl.is_some()).with_ingress(&ingress));

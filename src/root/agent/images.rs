@@ -450,7 +450,7 @@ impl ImageApi for LocalImageApi {
     fn gc(&self) -> BoxFuture<'_, NodeApiResult<RemovedImages>> {
         async move {
             // Images in use are pinned, including those of tasks that are still being prepared.
-            let outcome = self.store.gc(&self.store.current_builds(), Duration::ZERO).await;
+            let outcome = self.store.gc(&self.store.irreplaceable(), Duration::ZERO).await;
             outcome.map(|outcome| removed(&outcome)).map_err(|error| failed(&error))
         }
         .boxed()

@@ -83,7 +83,7 @@ fn check_refusals(agent: &Agent) {
     let other = "services:\n  app:\n    image: web:1\n    environment: [WORD=$WORD]\n";
     agent.job("other.yaml", other);
     let line = format!("compose up -f other.yaml -p other -token {planner}");
-    fails(agent, &line, &["failed to submit the job", "Permission denied"]);
+    fails(agent, &line, &["Permission denied"]);
     assert!(!succeeds(agent, "var list", &["nomad/jobs/shop/"]).contains("other"));
 
     // Only a management token may mount host paths on a default node.
@@ -247,7 +247,7 @@ fn a_project_is_created_changed_inspected_and_removed() {
 
         succeeds(agent, "var put nomad/jobs/shop/own a=b", &[]);
         succeeds(agent, "compose convert -o -", &["host_network = \"public\""]);
-        succeeds(agent, "compose down", &["Removed project", "up -public web:8080` restores"]);
+        succeeds(agent, "compose down", &["Removed project", "values and domains"]);
         assert!(!succeeds(agent, "var list", &["shop/own"]).contains("shop/web"));
         std::fs::remove_file(agent.dir().join("site/index.html")).unwrap();
         check_conversion(agent);

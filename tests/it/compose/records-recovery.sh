@@ -52,7 +52,7 @@ has_title one
 record '.Definition.Source.Kind == "directory"'
 compose exec -T web test -e /data/file
 
-# A purge frees the name, and forgets the domains.
+# A purge frees the name, and keeps the domains.
 stead job stop -purge demo
 stead job run - <<'END'
 job "demo" {
@@ -65,7 +65,8 @@ job "demo" {
 END
 stead job stop -purge demo
 compose up
-record '.Definition.Domains == []'
+record '.Definition.Domains != []'
+compose up -no-domain web
 
 # An automatic revert brings the values back.
 TITLE=broken compose up -no-wait

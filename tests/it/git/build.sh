@@ -20,4 +20,6 @@ touch "$WORK/tmp/Dockerfile"
 refuses 'leads out' deploy outside
 [ "$(page)" = two ]
 stead image list -json | jq -e 'any(.References | any(endswith("/bb:1")) and any(endswith("/other:1")))'
-stead image list -json | jq -e --arg first "$(git rev-parse --short=8 HEAD~4)" 'all(.References | all(contains($first) | not))'
+stead image list -json | jq -e --arg crashed "$(git rev-parse --short=8 HEAD~2)" 'all(.References | all(contains($crashed) | not))'
+stead undo -yes site
+[ "$(page)" = one ]

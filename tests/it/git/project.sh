@@ -63,7 +63,7 @@ stead project stop site
 echo three >html/index.html
 refuses 'is stopped' deploy third
 stead project start site
-eventually prints 'Waiting until' stead git logs site 7
+eventually prints 'waiting for the job' stead git logs site 7
 restart_agent KILL
 ends deployed
 [ "$(page)" = three ]

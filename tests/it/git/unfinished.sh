@@ -17,17 +17,18 @@ echo broken >html/index.html
 sed -i 's/httpd -f/httpd --wrong/' compose.yaml
 starts broken
 stead backup run
-[ "$(field '.Deployments[0].Status')" = failed ]
+[ "$(field .CurrentCommit)" = "$good" ]
+ends failed
 stead backup restore -yes -job site
 [ "$(page) $(field .CurrentCommit)" = "one $good" ]
 
-# It does not wait for a stopped project, whose deployment stays unfinished across a crash.
+# It does not wait for a stopped project, whose commit does not count as deployed.
 git reset -q --hard "$good"
 echo '    healthcheck: {test: "false", start_period: 5m}' >>compose.yaml
 starts hangs
-eventually prints 'Waiting until' stead git logs site 3
+eventually prints 'waiting for the job' stead git logs site 3
 stead project stop site
 restart_agent KILL
-eventually prints deploying field '.Deployments[0].Status'
-refuses 'has not finished' stead backup run
-[ "$(field '.Deployments[0].Status')" = deploying ]
+ends failed
+prints 'before the new version was verified' field '.Deployments[0].Message'
+stead backup run

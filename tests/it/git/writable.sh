@@ -22,14 +22,15 @@ echo two >html/index.html
 push second
 stead git update -url http://127.0.0.1:9000/site.git site
 [ "$(page)" = two ]
-stead git deploy -commit "$(git rev-parse HEAD~)" site
+refuses 'older code' stead git deploy -commit "$(git rev-parse HEAD~)" site
+stead git deploy -yes site
 [ "$(page)" = one ]
 
-# The site is down while it crashes, so the third crash ends the commit.
+# The writes of a commit that crashes are taken back.
 sed -i 's|command:.*|command: sh -c "echo >>/www/starts; exit 1"|' compose.yaml
 refuses 'The previous commit is running' deploy broken
 [ "$(page)" = one ]
-[ "$(inside web 'wc -l </www/starts')" -le 5 ]
+inside web 'test ! -e /www/starts'
 git reset -q --hard HEAD~
 
 # A push does not bring back a deleted project. A user does, with its data and its password.
@@ -55,5 +56,5 @@ notify
 eventually prints "$(git rev-parse HEAD)" field .CurrentCommit
 stead backup restore -yes -job site
 ends failed
-prints 'restored commit stays' field '.Deployments[0].Message'
+prints 'later change stays' field '.Deployments[0].Message'
 [ "$(page)" = one ]

@@ -577,6 +577,6 @@ fn documented_image_commands_work() {
     assert!(loaded.contains("docker.io/library/app:1"), "{loaded}");
     assert!(listed.contains(&name) && listed.contains("docker.io/library/app:1"), "{listed}");
     assert!(removed.contains(&name), "{removed}");
-    assert!(collected.starts_with("Removed 1 image "), "{collected}");
-    assert_eq!(images(&agent), Vec::<Value>::new());
+    assert!(collected.starts_with("Removed 0 images "), "{collected}");
+    assert_eq!(images(&agent).len(), 1, "a loaded image cannot be pulled again");
 }

@@ -154,6 +154,18 @@ fn only_an_operator_lists_the_tags_of_a_task_that_follows_its_digest() {
 }
 
 #[test]
+fn an_update_within_the_major_version_comes_first() {
+    let Some(site) = Site::start() else { return };
+    let old = site.push("db:16.1", &[&native("2026-01-01")]);
+    site.push("db:16.2", &[&native("2026-02-01")]);
+    site.push("db:17.0", &[&native("2026-02-02")]);
+    site.list("db", 0, &["16.1", "16.2", "17.0"]);
+    site.submit(PERIODIC, "digest", "", &[&old]);
+    assert_eq!(site.check()["NewestTag"], "17.0");
+    assert!(site.agent.ok(&["job", "outdated"]).contains("16.2, then 17.0"));
+}
+
+#[test]
 fn a_mirror_hides_no_version() {
     let Some(site) = Site::start() else { return };
     let old = site.push("db:1.0", &[&native("2026-01-01")]);

@@ -70,7 +70,7 @@ fn a_rollback_keeps_all_data_and_leaves_other_services_alone() {
 
     // A successful update can be undone once, also after the project was removed.
     agent.ok(&["compose", "up"]);
-    assert!(agent.ok(&["job", "upgrade", "shop"]).contains("-rollback"));
+    assert!(agent.ok(&["job", "upgrade", "shop"]).contains("stead undo"));
     agent.ok(&["compose", "down"]);
     agent.ok(&["compose", "up"]);
     assert_eq!(read(), "migrated\n");

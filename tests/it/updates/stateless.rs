@@ -109,6 +109,6 @@ fn the_autoscaler_waits_for_an_update() {
     site.push("web:1", &format!("# newer\n{SERVE}"));
     site.check("web");
     eventually("the policy waits", || {
-        agent.ok(&["scaling", "status"]).contains("an image update, a move or").then_some(())
+        agent.ok(&["scaling", "status"]).contains("a change, a move or").then_some(())
     });
 }

@@ -51,7 +51,10 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn new(features: &[FeatureRoute]) -> Self {
-        Self { features: features.iter().enumerate().map(Route::of_feature).collect() }
+        let mut rows: Vec<_> = features.iter().enumerate().map(Route::of_feature).collect();
+        // The rows of one pattern must be adjacent, even if they belong to two features.
+        rows.sort_by_cached_key(|row| features.iter().position(|it| it.path == row.path));
+        Self { features: rows }
     }
 
     /// Resolves a request. `path` is the part after `/v1/`.

@@ -224,11 +224,10 @@ fn matrix_refuses_routes_that_no_request_reaches() {
     let route = |verb, path| FeatureRoute::new(verb, path, Access::Management, Target::Leader);
     let own = [route(Verb::Get, "own"), route(Verb::Put, "own")];
     assert!(matrix::route_matrix(&own).unwrap().ends_with("PUT|POST own -> Leader: management\n"));
-    for (routes, unreachable) in [
-        (&[route(Verb::Get, "job/a")][..], "GET job/a"),
-        (&[own[0], own[0]], "GET own"),
-        (&[own[0], route(Verb::Get, "other"), own[1]], "PUT own"),
-    ] {
+    matrix::route_matrix(&[own[0], route(Verb::Get, "other"), own[1]]).unwrap();
+    for (routes, unreachable) in
+        [(&[route(Verb::Get, "job/a")][..], "GET job/a"), (&[own[0], own[0]], "GET own")]
+    {
         let error = matrix::route_matrix(routes).unwrap_err();
         assert!(error.contains(unreachable), "{error}");
     }

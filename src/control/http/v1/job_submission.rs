@@ -112,8 +112,14 @@ fn validate(
         }
         warnings.omit_needless(&job);
         let mut errors = MultiError::default();
+        // The plan of a project's change names the risks itself.
+        let is_shown = |it: &String| {
+            query.text("risks") != "false" || !it.starts_with(crate::feature_api::RISK_PREFIX)
+        };
         match pin_images(cx, query, &mut job, JobOrigin::Submitted) {
-            Ok(found) => found.into_iter().for_each(|warning| warnings.ours.push(warning)),
+            Ok(found) => {
+                found.into_iter().filter(is_shown).for_each(|warning| warnings.ours.push(warning));
+            }
             Err(found) => found.into_iter().for_each(|problem| errors.push(problem)),
         }
         match namespaces::isolate(&state, &mut job) {

@@ -116,10 +116,11 @@ pub(crate) async fn revert(
     let mut old = cx.state()?.job_version(key, request.job_version).map(|old| Job::clone(old));
     let (current, mut warning) = (cx.state()?.job(key).cloned(), String::new());
     if let Some((old, current)) = old.as_mut().zip(current.as_ref()) {
-        warning = stead_model::isolation::carry_over(current, old).unwrap_or_default();
+        let carried = stead_model::isolation::carry_over(current, old);
         job_submission::readmit(cx, query, old)?;
-        job_submission::pin_images(cx, query, old, JobOrigin::Reverted)
+        let risks = job_submission::pin_images(cx, query, old, JobOrigin::Reverted)
             .map_err(|reasons| HttpError::standard(ErrorKind::Conflict, reasons.join("; ")))?;
+        warning = risks.into_iter().chain(carried).collect::<Vec<_>>().join("\n");
     }
     let _guard = prepare_revert(cx, query, old.as_ref()).await?;
     let (version, enforce, state) =

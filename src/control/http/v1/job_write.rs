@@ -212,6 +212,9 @@ pub(crate) async fn plan(cx: &Context, query: &Query, key: &JobKey, body: &Bytes
     }
     let (mut job, warnings) =
         job_submission::admit(cx, query, job.in_namespace(query.text("namespace"))).await?;
+    if query.flag("admit_only", false)? {
+        return response::plain(query, &json!({ "Job": job, "Warnings": warnings }));
+    }
     if let Some(existing) = cx.state()?.job(&job.key()) {
         let kept =
             Preserve { counts: request.preserve_counts, resources: request.preserve_resources };

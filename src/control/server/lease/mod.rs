@@ -42,7 +42,13 @@ impl Server {
     /// Returns a handle whose commands pass the lease with this ID.
     #[must_use]
     pub fn for_holder(&self, id: &str) -> Self {
-        Self { inner: Arc::clone(&self.inner), holder: Some(id.into()) }
+        Self { inner: Arc::clone(&self.inner), holder: Some(id.into()), is_urgent: false }
+    }
+
+    /// Returns a handle that can store a lease on a full disk, for an operation that must undo its work.
+    #[must_use]
+    pub fn urgent(&self) -> Self {
+        Self { is_urgent: true, ..self.clone() }
     }
 
     /// Waits for the commands that passed the check of leases before this call, including those

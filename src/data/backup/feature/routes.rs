@@ -93,7 +93,8 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
     Get "trash/plan", Management, Leader => {
         let store = &cx.store()?;
         let (node, entries) = trash::find(cx, store, r.param("id")).await?;
-        respond(&restore::Source::Trash(node, entries).shared(cx, store).await?)
+        let failed = restore::failed_writes(store, &entries)?;
+        respond(&[failed, restore::Source::Trash(node, entries).shared(cx, store).await?].concat())
     };
     Put "trash/restore", Management, Leader => {
         let ids = r.param("id").to_owned();

@@ -191,8 +191,6 @@ struct Work {
     mirror: Mirror,
     total: u64,
     has_index: bool,
-    /// Whether only the last pass is left.
-    is_warm: bool,
 }
 
 fn serve(requests: &mpsc::Receiver<Message>) {
@@ -267,9 +265,7 @@ impl Work {
     fn open(pair: Pair) -> Result<Self, String> {
         let opened = Mirror::open(&pair.from, &pair.to, pair.keep.clone());
         match opened.and_then(|mirror| Ok((mirror.measure()?, mirror))) {
-            Ok((total, mirror)) => {
-                Ok(Self { pair, mirror, total, has_index: false, is_warm: false })
-            }
+            Ok((total, mirror)) => Ok(Self { pair, mirror, total, has_index: false }),
             Err(error) => Err(failure(&pair, &error)),
         }
     }
@@ -280,7 +276,7 @@ impl Work {
         let is_warm = mirror.resume(&pair.to, base.as_deref());
         // A pass checks the free space too, which is enough for a difference.
         let total = if is_warm || base.is_some() { 0 } else { mirror.measure().map_err(failed)? };
-        Ok(Self { pair, mirror, total, has_index: true, is_warm })
+        Ok(Self { pair, mirror, total, has_index: true })
     }
 
     fn needed_bytes(&self) -> u64 {
@@ -292,9 +288,6 @@ impl Work {
     }
 
     fn pass(&mut self, is_last: bool) -> io::Result<()> {
-        if self.is_warm && !is_last {
-            return Ok(());
-        }
         let (dir, total) = (self.pair.to.parent().unwrap_or(&self.pair.to), self.total);
         let (mut done, mut checked) = (0, 0);
         self.mirror.pass(is_last, &mut |bytes| {

@@ -57,7 +57,7 @@ impl Phase for UpdatePhase {
                 let next = &[Self::Stop, Self::Deploy, Self::Halt, Self::Finish];
                 Rule::repeatable(next, Self::Finish, DAY)
             }
-            Self::Stop => Rule::repeatable(&[Self::Snapshot, Self::Finish], Self::Finish, HOUR),
+            Self::Stop => Rule::repeatable(&[Self::Snapshot, Self::Finish], Self::Finish, DAY),
             Self::Snapshot => Rule::repeatable(&[Self::Deploy], Self::Finish, DAY),
             Self::Deploy => Rule::repeatable(&[Self::Watch, Self::Finish], Self::Halt, HOUR),
             Self::Watch => Rule::repeatable(&[Self::Finish], Self::Halt, DAY),

@@ -1,7 +1,8 @@
 //! Keeps the images of updates and restores when a job is submitted or reverted.
 
 use stead_http::feature_api::JobOrigin;
-use stead_model::Job;
+use stead_model::{Job, project};
+use stead_project::Record;
 
 use super::{Updates, read_record};
 use crate::{policy, spec};
@@ -17,7 +18,8 @@ pub(crate) fn pin_images(
     if origin == JobOrigin::Reverted {
         let originals = record()?.originals_of(job);
         spec::resume(job, i64::MAX);
-        return Ok(spec::apply_pins(job, &originals));
+        spec::apply_pins(job, &originals);
+        return Ok(Vec::new());
     }
     let errors = policy::errors(job);
     if !errors.is_empty() {
@@ -25,17 +27,43 @@ pub(crate) fn pin_images(
     }
     let current = store.0.state().job(&key).cloned();
     spec::resume(job, current.as_deref().map_or(0, spec::max_count));
-    let mut pins = match &current {
-        Some(current) => spec::pins(current),
-        // The volumes of a purged job still have the data of its last images.
+    // The volumes of a purged job still have the data of its last images.
+    let last = match &current {
+        Some(current) => Some(Job::clone(current)),
+        None if project::is_project(job) => {
+            Record::read(&store, &key).and_then(|it| it.last_job()).map_err(|it| vec![it.text])?
+        }
+        None => None,
+    };
+    let mut pins = match &last {
+        Some(last) => spec::pins(last),
         None => record()?.pins,
     };
+    pins.extend(renamed(job, last.as_ref(), &pins));
     if let Some(pulled) = job.meta.remove(spec::PULLED_META) {
         let tried = record()?.tried;
         let is_from_update = |pin: &spec::Pin| tried.iter().any(|it| pin.image.ends_with(it));
         pins.retain(|pin| is_from_update(pin) || pulled.split(',').all(|task| task != pin.task));
     }
+    // Beside a stored job, the plan names a downgrade as a risk.
+    pins.retain(|pin| {
+        let submitted =
+            job.group(&pin.group).and_then(|it| it.task(&pin.task)).and_then(spec::image_of);
+        last.is_none() || submitted.is_some_and(|it| it == pin.written || pin.image.starts_with(it))
+    });
     let mut warnings = policy::warnings(job);
     warnings.extend(spec::apply_pins(job, &pins));
     Ok(warnings)
+}
+
+/// Returns the pins for new tasks with the image of a pinned one, whose data they may use.
+fn renamed(job: &Job, last: Option<&Job>, pins: &[spec::Pin]) -> Vec<spec::Pin> {
+    let is_known =
+        |group: &str, task: &str| last.and_then(|it| it.group(group)?.task(task)).is_some();
+    let new = spec::tasks(job).filter(|(group, task)| !is_known(&group.name, &task.name));
+    new.filter_map(|(group, task)| {
+        let pin = pins.iter().find(|it| spec::image_of(task) == Some(&it.written))?;
+        Some(spec::Pin { group: group.name.clone(), task: task.name.clone(), ..pin.clone() })
+    })
+    .collect()
 }

@@ -105,10 +105,9 @@ impl Finder<'_> {
                 found.withdrawn.push(digest.clone());
             }
         }
-        let beyond = self.beyond_range(tag, digest, &tags, follow, query.urgency);
-        if let Ok(Ok((newest_tag, range))) = tokio::time::timeout(HINT_TIMEOUT, beyond).await {
-            (found.newest_tag, found.range) = (newest_tag, Some(range));
-        }
+        let beyond = self.beyond_range(&mut found, digest, &tags, follow, query.urgency);
+        // No update depends on these fields.
+        drop(tokio::time::timeout(HINT_TIMEOUT, beyond).await);
         Ok(found)
     }
 
@@ -140,31 +139,39 @@ impl Finder<'_> {
         self.cache.lists.above(self.store, &name, &self.request.auth, may_reuse, LIST_TIMEOUT).await
     }
 
-    /// Returns the highest tag above `tag` or an empty string, and the state of the range whose last
+    /// Adds the highest tags above that of `found`, and the state of the range whose last
     /// image is `digest`. Only [`Urgency::Requested`] lists tags for this alone.
     async fn beyond_range(
         &self,
-        tag: &str,
+        found: &mut Found,
         digest: Digest,
         followed: &[String],
         follow: &Follow,
         urgency: Urgency,
-    ) -> NodeApiResult<(String, RangeState)> {
-        let now = stead_feature::now();
+    ) -> NodeApiResult<()> {
+        let (tag, now) = (found.tag.as_str(), stead_feature::now());
         let tags = if *follow != Follow::Digest || !version::is_version(tag) {
             followed.to_vec()
         } else if urgency == Urgency::Requested {
             self.list(true).await?
         } else {
             let built = self.build(digest).await?.as_ref().and_then(build_time);
-            return Ok((String::new(), RangeState::unlisted(built, now)));
+            found.range = Some(RangeState::unlisted(built, now));
+            return Ok(());
         };
         let Some(newest) = self.highest(tag, &tags, &Follow::Major).await? else {
-            return Ok((String::new(), RangeState::Open));
+            found.range = Some(RangeState::Open);
+            return Ok(());
         };
         let builds = [self.build(digest).await?, self.build_of(newest).await?];
         let [own, higher] = builds.map(|it| it.as_ref().and_then(build_time));
-        Ok((newest.to_owned(), RangeState::listed(own, higher, now)))
+        found.range = Some(RangeState::listed(own, higher, now));
+        newest.clone_into(&mut found.newest_tag);
+        if version::numbers_of(newest).first() != version::numbers_of(tag).first() {
+            let minor = self.highest(tag, &tags, &Follow::Minor).await?;
+            minor.unwrap_or_default().clone_into(&mut found.minor_tag);
+        }
+        Ok(())
     }
 
     /// Returns the highest tag above `from` that has a recent image for the task's platform.

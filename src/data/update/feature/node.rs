@@ -72,6 +72,8 @@ pub(super) struct Found {
     pub digest: String,
     /// The highest tag of the same form, if it is above `tag`.
     pub newest_tag: String,
+    /// The highest tag of the same major version, if it is between `tag` and `newest_tag`.
+    pub minor_tag: String,
     /// ID of the image that `digest` has for the task's platform, or empty.
     pub image_id: String,
     /// Whether `digest` has no other image for that platform than the running one.

@@ -8,6 +8,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Capability::{ReadJob, SubmitJob};
 use stead_model::acl::Permission;
 use stead_model::{Job, JobKey, Timestamp};
+use stead_plan::risk::Consent;
 use stead_sys::error::{Error, ErrorKind};
 use stead_view::{ImageStatus, ImageUpdates, UpdateRequest, UpdateRun};
 
@@ -63,6 +64,7 @@ async fn serve_apply(cx: &Updates, request: FeatureRequest<'_>) -> NodeApiResult
         return Err(fail(ErrorKind::Denied, reason));
     }
     let no_trash = request.param("no_trash") == "true";
+    let consent = if request.param("accept") == "true" { Consent::All } else { Consent::Absent };
     if request.param("rollback") == "true" {
         return respond(&roll_back(cx, &store, &job, no_trash).await?);
     }
@@ -74,13 +76,13 @@ async fn serve_apply(cx: &Updates, request: FeatureRequest<'_>) -> NodeApiResult
     run::check_idle(&store)?;
     if let Some(tag) = Some(request.param("tag")).filter(|tag| !tag.is_empty()) {
         let statuses = Box::pin(retag::plan(cx, &store, &job, request.param("image"), tag)).await?;
-        let chosen_tag = Some(tag.to_owned());
-        let update = run::Update { no_trash, chosen_tag, ..run::journal(&job, &statuses) };
+
+        let update = run::Update { no_trash, consent, ..run::journal(&job, &statuses) };
         run::check_verifiable(&store, &update.journal)?;
         run::start(cx, &store, &update).await?;
-        return respond(&reported(&update.journal));
+        return respond(&reported(&store, &update.journal));
     }
-    respond(&apply(cx, &store, &job, no_trash).await?)
+    respond(&apply(cx, &store, &job, no_trash, consent).await?)
 }
 
 /// Returns the jobs whose images the caller may see. An empty `id` selects all.
@@ -98,9 +100,9 @@ fn list(
     store: &Store,
     request: FeatureRequest<'_>,
     id: &str,
-) -> NodeApiResult<ImageUpdates> {
+) -> NodeApiResult<serde_json::Value> {
     // The journal is deleted after its record is written, so this order misses no update.
-    let running = store.get::<Journal>(JOURNAL)?.map(|journal| reported(&journal));
+    let running = store.get::<Journal>(JOURNAL)?.map(|journal| reported(store, &journal));
     let (records, none) = (store.list::<Record>(RECORDS)?, Record::default());
     let mut images = Vec::new();
     for job in selected(store, request, id) {
@@ -127,21 +129,31 @@ fn list(
     });
     history.sort_by_key(|run| std::cmp::Reverse(run.started_at));
     history.truncate(MAX_HISTORY);
-    Ok(ImageUpdates { images, history })
+    let mut response = serde_json::json!(ImageUpdates { images, history });
+    let jobs = selected(store, request, id);
+    response["MinorTags"] = jobs.iter().flat_map(|job| check::minor_tags(cx, job)).collect();
+    Ok(response)
 }
 
 /// Returns an update in progress as the API shows it.
-fn reported(journal: &Journal) -> UpdateRun {
+fn reported(store: &Store, journal: &Journal) -> UpdateRun {
+    let change = stead_change::journal::find(store, &journal.run.id).ok().flatten();
     UpdateRun {
         status: UpdateRun::RUNNING.to_owned(),
-        explanation: journal.phase.description().to_owned(),
+        explanation: change.map_or(journal.phase, |it| it.phase).description().to_owned(),
         ..journal.run.clone()
     }
 }
 
 /// Starts an update of the tasks that have opted in, or of all tasks if none has. Without a newer
 /// image, returns an applied update without changes.
-async fn apply(cx: &Updates, store: &Store, job: &Job, no_trash: bool) -> NodeApiResult<UpdateRun> {
+async fn apply(
+    cx: &Updates,
+    store: &Store,
+    job: &Job,
+    no_trash: bool,
+    consent: Consent,
+) -> NodeApiResult<UpdateRun> {
     let mut statuses = check::refresh(cx, store, job).await?;
     if statuses.is_empty() {
         let text = "the job has no `image` with a tag in a registry, and without `${…}`";
@@ -155,7 +167,7 @@ async fn apply(cx: &Updates, store: &Store, job: &Job, no_trash: bool) -> NodeAp
     if statuses.iter().any(|it| !run::is_withdrawn(job, &it.group)) {
         statuses.retain(|it| !run::is_withdrawn(job, &it.group));
     }
-    let update = run::Update { no_trash, ..run::journal(job, &statuses) };
+    let update = run::Update { no_trash, consent, ..run::journal(job, &statuses) };
     run::check_verifiable(store, &update.journal)?;
     match failed {
         _ if !statuses.is_empty() => run::start(cx, store, &update).await?,
@@ -166,7 +178,7 @@ async fn apply(cx: &Updates, store: &Store, job: &Job, no_trash: bool) -> NodeAp
             return Ok(UpdateRun { status: UpdateRun::APPLIED.to_owned(), ..update.journal.run });
         }
     }
-    Ok(reported(&update.journal))
+    Ok(reported(store, &update.journal))
 }
 
 /// Starts the rollback of the update in progress, or else of the last one.
@@ -177,18 +189,18 @@ async fn roll_back(
     no_trash: bool,
 ) -> NodeApiResult<UpdateRun> {
     if let Some(running) = store.get::<Journal>(JOURNAL)?.filter(|it| it.key() == job.key()) {
-        if running.failure.is_empty() {
+        let change = stead_change::journal::find(store, &running.run.id)?.unwrap_or_default();
+        if running.failure.is_empty() && change.failure.is_empty() {
             cx.backups.engine.cancel(&running.run.id).await?;
         }
-        return Ok(reported(&running));
+        return Ok(reported(store, &running));
     }
     let Some(kept) = read_record(store, &job.key())?.kept else {
         let text = "the job has no update of the last 7 days with a snapshot";
         let hint = "`stead job revert` restores an image, and `stead backup restore` restores data";
         return Err(Error::conflict(text).hint(hint).into());
     };
-    // A snapshot that is not in the trash is still staged under the ID of its update.
-    let id = if kept.keeps_snapshot { kept.run.id.clone() } else { stead_sys::ids::uuid() };
+    let id = stead_sys::ids::uuid();
     let journal = Journal {
         run: UpdateRun { id, started_at: now(), ..kept.run },
         since: now(),
@@ -204,7 +216,7 @@ async fn roll_back(
         let hint = "`stead trash restore` and `stead backup restore` restore data";
         return Err(Error::conflict(text).hint(hint).into());
     }
-    let update = run::Update { journal, is_undo: true, no_trash, ..run::Update::default() };
+    let update = run::Update { journal, is_undo: true, no_trash, consent: Consent::All };
     run::start(cx, store, &update).await?;
-    Ok(reported(&update.journal))
+    Ok(reported(store, &update.journal))
 }

@@ -100,7 +100,10 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
         return Ok(0);
     }
     let job = job_of(name, connection);
-    Box::pin(wait::up(Record { client, job: &job }, &applied)).await?;
+    let record = Record { client, job: &job };
+    Box::pin(wait::up(record, &applied)).await?;
+    crate::change::steady::wait(record, &record.view(&[]).await?.services.into_keys().collect())
+        .await?;
     output::line(format!("Project \"{name}\" is up"));
     Ok(0)
 }

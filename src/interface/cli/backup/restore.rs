@@ -168,11 +168,11 @@ impl Selection {
     }
 }
 
-fn parse_time(text: &str) -> Result<Timestamp, String> {
+pub(crate) fn parse_time(text: &str) -> Result<Timestamp, String> {
     point_in_time::parse(text, clock::unix_nanos(), &TimeZone::system())
 }
 
-pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
+pub(crate) async fn run(args: &Args, connection: &Connection) -> Outcome {
     if args.access != AccessFlags::default() {
         return Err(Failure::new("The target's credentials apply only to -all")
             .hint("omit them; the cluster has those of `stead backup init`"));

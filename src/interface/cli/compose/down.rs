@@ -15,7 +15,7 @@ use stead_model::{Job, Task, image_volume};
 
 use super::api::failure;
 use super::project::ProjectArgs;
-use super::record::{is_only_copy, keeps_exposure};
+use super::record::is_only_copy;
 use super::removal::Remover;
 use super::{deployed, stack};
 use crate::client::{Client, ClientError};
@@ -32,7 +32,7 @@ const MIN_REPLICAS: u64 = 64;
 ///
 /// Keeps the volumes unless -volumes is given. Bind mounts and external volumes are always kept,
 /// and so is a volume that another job mounts, even a stopped one. The project stays, stopped, if
-/// it has the only copy of a file or of a value.
+/// it has a domain or a public port, or the only copy of a file or of a value.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(crate) struct Args {
@@ -101,7 +101,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         let left = remembered().await.map_err(failure)?.as_ref().and_then(deployed::exposure_flags);
         if let Some(flags) =
             last.as_ref().and_then(deployed::exposure_flags).filter(|it| left.as_ref() != Some(it))
-            && !(args.services.is_empty() && view.as_ref().is_some_and(keeps_exposure))
+            && !(args.services.is_empty() && view.is_some())
         {
             output::note(format!(
                 "hint: its domains and public ports are forgotten; `stead compose up {flags}` \
@@ -148,8 +148,8 @@ async fn remove_record(record: Record<'_>, view: Option<&View>) -> Result<(), Fa
     deploy::remove_variables(client, &job.namespace, &job.id).await.map_err(failure)?;
     match view.map(is_only_copy) {
         Some(true) => output::line(format!(
-            "Kept the project's files and values, which have no other copy; `stead project \
-             start {0}` runs it again, and `stead project delete {0}` deletes it",
+            "Kept the project's files, values and domains, which have no other copy; `stead \
+             project start {0}` runs it again, and `stead project delete {0}` deletes it",
             job.id
         )),
         Some(false) => drop(record.delete("keep").await?),

@@ -22,6 +22,8 @@ pub(super) enum Fault {
     /// A dependency has failed.
     Blocked,
     NotStarted(String),
+    /// Like `NotStarted`, and its node keeps trying.
+    Retried(String),
 }
 
 /// A container of the submitted version.
@@ -38,13 +40,23 @@ pub(super) struct Instance<'a> {
     pub(super) is_rerun: bool,
 }
 
+pub(super) fn has_started(state: &TaskState) -> bool {
+    state.started_at.starts_with(['1', '2'])
+}
+
 fn has_run(state: &TaskState) -> bool {
-    state.restarts > 0 || state.started_at.starts_with(['1', '2'])
+    state.restarts > 0 || has_started(state)
 }
 
 impl Instance<'_> {
     pub(super) fn has_run(&self) -> bool {
         has_run(self.state)
+    }
+
+    /// Returns the fault of a container that its node keeps retrying.
+    pub(super) fn looping(&self) -> Fault {
+        let cause = self.state.failures().last().filter(|_| !has_started(self.state));
+        cause.map_or(Fault::Looping, |it| Fault::Retried(it.display_message.clone()))
     }
 
     pub(super) fn fault(&self) -> Option<Fault> {
@@ -110,7 +122,9 @@ impl Faults {
 
     /// Whether a container has not even started.
     pub(super) fn has_unstarted(&self) -> bool {
-        self.found.values().any(|(_, it)| matches!(it, Fault::Blocked | Fault::NotStarted(_)))
+        self.found
+            .values()
+            .any(|(_, it)| matches!(it, Fault::Blocked | Fault::NotStarted(_) | Fault::Retried(_)))
     }
 
     /// Whether the service has failed, or waits for one in a crash loop, which its node continues.
@@ -123,9 +137,12 @@ impl Faults {
                 .flat_map(|it| &it.depends_on)
                 .filter(|it| it.required)
             {
-                let is_looping = matches!(self.found.get(&one.service), Some((_, Fault::Looping)));
-                if is_looping && one.condition != Condition::Started {
-                    return true;
+                match self.found.get(&one.service) {
+                    Some((_, Fault::Looping)) if one.condition != Condition::Started => {
+                        return true;
+                    }
+                    Some((_, Fault::Retried(_))) => return true,
+                    _ => {}
                 }
                 open.extend(seen.insert(&one.service).then_some(one.service.as_str()));
             }
@@ -204,7 +221,7 @@ fn describe(container: &str, fault: &Fault) -> String {
         Fault::Unhealthy => "is unhealthy",
         Fault::Looping => "keeps failing, and is still being restarted",
         Fault::Blocked => "was not started, because a dependency has failed",
-        Fault::NotStarted(cause) => &format!("did not start: {cause}"),
+        Fault::NotStarted(cause) | Fault::Retried(cause) => &format!("did not start: {cause}"),
     };
     format!("container {container} {text}")
 }

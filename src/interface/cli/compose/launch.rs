@@ -1,7 +1,7 @@
 //! Brings services up, for `up`, `create`, `scale` and `run`.
 //!
 //! ```text
-//! load ─▶ select the node ─▶ pull ─▶ plan ─▶ review ─▶ stop (-t, -V) ─▶ apply ─▶ record ─▶ follow
+//! load ─▶ select the node ─▶ pull ─▶ plan ─▶ review ─▶ stop (-t, -V) ─▶ propose ─▶ follow
 //! ```
 
 use std::collections::BTreeSet;
@@ -9,11 +9,14 @@ use std::time::Duration;
 
 use stead_api_client::v1;
 use stead_compose::calls::Adapter;
+use stead_compose::convert::Options;
 use stead_compose::deploy::{self, Change, Choices, Exposure, Orphans, Plan, Request};
 use stead_compose::project::Service;
 use stead_compose::record::Definition;
 use stead_compose::{Loaded, Project, Step, stored};
 use stead_model::container::{Container, UNDERSCORES_META};
+use stead_plan::api::{self, Started};
+use stead_plan::risk::Risk;
 use stead_sys::{clock, ids};
 use stead_view::status::NodeStatus;
 
@@ -22,6 +25,7 @@ use super::build::{BuildFlags, Builds};
 use super::project::{self, ProjectArgs};
 use super::removal::Remover;
 use super::{progress, pull, resources, summary};
+use crate::change::{self, steady};
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
@@ -45,6 +49,9 @@ pub(super) struct Launch {
     pub(super) takes_ingress_ports: bool,
     pub(super) ignores_docker_data: bool,
     pub(super) takes_over: bool,
+    pub(super) accepts_risks: bool,
+    /// Whether a failure is not rolled back, because the command reports the exit.
+    pub(super) keeps_failure: bool,
     /// Name or ID.
     pub(super) node: Option<String>,
     pub(super) pull: pull::Policy,
@@ -118,6 +125,8 @@ pub(super) struct Submitted<'a> {
     /// The volumes that did not exist before the change.
     pub(super) missing_volumes: BTreeSet<String>,
     pub(super) eval_id: String,
+    /// `None` with an older agent.
+    started: Option<Started>,
 }
 
 impl Submitted<'_> {
@@ -141,9 +150,15 @@ pub(super) async fn bring_up(
         {
             up = again;
         }
-        let faults = progress::follow(&up).await?;
-        up.remover().await_surplus(&up.plan, &up.before).await?;
-        faults.check(&up)
+        let watch = async {
+            let faults = progress::follow(&up).await?;
+            up.remover().await_surplus(&up.plan, &up.before).await?;
+            faults.check(&up)
+        };
+        let Some(Started { plan, progress }) = &up.started else { return watch.await };
+        let record = Record { client: &up.client, job: &up.job };
+        record.judged(progress, watch).await?;
+        if progress.is_judged { Ok(()) } else { steady::wait(record, &plan.new_code).await }
     };
     let timeout = launch.timeout.unwrap_or(Duration::MAX);
     tokio::time::timeout(timeout, Box::pin(followed)).await.map_err(|_| {
@@ -175,19 +190,7 @@ pub(super) async fn submit<'a>(
     let (loaded, inputs) = Box::pin(super::record::load(launch, files, connection)).await?;
     let (client, project) = (connection.client(), &loaded.project);
     let job = project::job_of(&project.name, connection);
-    tokio::time::timeout(NODE_TIMEOUT, first_node(&client)).await.unwrap_or_default();
-    let last = deploy::remembered(&client, &job.namespace, &job.id).await.map_err(failure)?;
-    files.confirm_directory(&job, &project.directory, last.as_ref())?;
-    let mut request = request(launch, project, &job.namespace, &client).await?;
-    if last.is_none() {
-        request.exposure = inputs.exposure(launch, project)?;
-    }
-    if let Some(node) = deploy::locate(&client, &loaded, &request).await.map_err(failure)? {
-        Box::pin(super::older_agent::warn_about_node(&client, &node)).await;
-        request
-            .recreate
-            .extend(prepare_images(launch, files, &client, &job, project, &node).await?);
-    }
+    let (request, last) = Box::pin(prepare(launch, files, &client, &job, &loaded, &inputs)).await?;
     let remover = Remover { client: &client, job: &job, files, timeout: launch.stop_timeout };
     let (before, mut choices) =
         (remover.containers().await?, choices(launch, &inputs.files, project)?);
@@ -203,15 +206,25 @@ pub(super) async fn submit<'a>(
     if request.preferred_node != plan.options.node {
         standby::warn_about_files(&client, &job).await;
     }
-    review(launch, files, &plan)?;
+    let record = Record { client: &client, job: &job };
+    let proposal = |plan: &Plan| api::Request {
+        edit: inputs.edit(project, plan, &choices),
+        derived: Some(plan.derived()),
+        keeps_failure: launch.keeps_failure,
+        ..api::Request::default()
+    };
+    let api::Plan { risks, data, .. } =
+        review(launch, files, &plan, record, &proposal(&plan)).await?;
     if files.is_dry_run() {
         return Ok(None);
     }
-    let record = Record { client: &client, job: &job };
     Box::pin(inputs.confirm_source(launch, record, &plan)).await?;
+    let consent = change::consent(&risks, launch.accepts_risks)?;
     if plan.changes_variables() {
         connection.warn_if_unencrypted("the project's configuration");
     }
+    // A service with a snapshot runs until the leader has copied its data.
+    let remover = Remover { timeout: remover.timeout.filter(|_| data.is_empty()), ..remover };
     // After a failure here, the services that were stopped must still come back.
     let cleared = remover.make_way(launch, project, &plan, &before).await;
     if !matches!(cleared, Ok(false)) {
@@ -219,15 +232,14 @@ pub(super) async fn submit<'a>(
     }
     let missing_volumes =
         resources::missing_volumes(&client, &job, project, &plan).await.unwrap_or_default();
-    let result = plan.apply(&client).await.map_err(failure)?;
-    print_warnings(&result.warnings);
+    let (eval_id, started) =
+        Box::pin(apply(record, &plan, api::Request { consent, ..proposal(&plan) }, &risks)).await?;
     record_files(&client, &job, project, &inputs.paths).await;
-    Box::pin(inputs.store(record, project, &plan, &choices)).await;
     cleared?;
     if choices.orphans == Orphans::Remove {
         remover.remove_exited_runs().await?;
     }
-    let (project, eval_id) = (loaded.project, result.eval_id);
+    let project = loaded.project;
     Ok(Some(Submitted {
         launch,
         files,
@@ -238,7 +250,32 @@ pub(super) async fn submit<'a>(
         before,
         missing_volumes,
         eval_id,
+        started,
     }))
+}
+
+/// Selects the node, and gives it the images. Also returns the choices of the last `up`.
+async fn prepare(
+    launch: &Launch,
+    files: &ProjectArgs,
+    client: &Client,
+    job: &JobRef,
+    loaded: &Loaded,
+    inputs: &super::record::Inputs,
+) -> Result<(Request, Option<Options>), Failure> {
+    let project = &loaded.project;
+    tokio::time::timeout(NODE_TIMEOUT, first_node(client)).await.unwrap_or_default();
+    let last = deploy::remembered(client, &job.namespace, &job.id).await.map_err(failure)?;
+    files.confirm_directory(job, &project.directory, last.as_ref())?;
+    let mut request = request(launch, project, &job.namespace, client).await?;
+    if last.is_none() {
+        request.exposure = inputs.exposure(launch, project)?;
+    }
+    if let Some(node) = deploy::locate(client, loaded, &request).await.map_err(failure)? {
+        Box::pin(super::older_agent::warn_about_node(client, &node)).await;
+        request.recreate.extend(prepare_images(launch, files, client, job, project, &node).await?);
+    }
+    Ok((request, last))
 }
 
 async fn make_plan(
@@ -250,15 +287,40 @@ async fn make_plan(
     Box::pin(deploy::plan_with(client, loaded, request, choices)).await.map_err(failure)
 }
 
-/// Prints the plan, and fails if it must not be applied.
-fn review(launch: &Launch, files: &ProjectArgs, plan: &Plan) -> Result<(), Failure> {
+/// Returns the ID of the evaluation, and the change.
+async fn apply(
+    record: Record<'_>,
+    plan: &Plan,
+    request: api::Request,
+    shown: &[Risk],
+) -> Result<(String, Option<Started>), Failure> {
+    let started = record.propose(&request, shown).await?;
+    let eval_id = match started.as_ref().and_then(|it| it.progress.applied.clone()) {
+        Some(applied) => applied.eval_id,
+        None => super::older_agent::deploy(record, plan, &request.edit).await?,
+    };
+    started.iter().try_for_each(|it| crate::project::report_problems(&it.plan.preview))?;
+    print_warnings(&plan.dry_run.warnings);
+    Ok((eval_id, started))
+}
+
+/// Prints the plan, and fails if it must not be applied. Returns the leader's plan if it is needed.
+async fn review(
+    launch: &Launch,
+    files: &ProjectArgs,
+    plan: &Plan,
+    record: Record<'_>,
+    request: &api::Request,
+) -> Result<api::Plan, Failure> {
+    let is_read = files.is_dry_run() || change::can_ask() || launch.stop_timeout.is_some();
+    let reviewed = if is_read { record.review(request).await? } else { None }.unwrap_or_default();
     project::report(&plan.conversion.diagnostics);
     if !files.is_dry_run() {
         check_placement(plan)?;
         if !launch.is_quiet {
             print_changes(plan);
         }
-        return Ok(());
+        return Ok(reviewed);
     }
     print_changes(plan);
     for (name, target) in plan.targets() {
@@ -269,7 +331,7 @@ fn review(launch: &Launch, files: &ProjectArgs, plan: &Plan) -> Result<(), Failu
     print_warnings(&plan.dry_run.warnings);
     check_placement(plan)?;
     output::line("Nothing was changed, because of -dry-run");
-    Ok(())
+    Ok(reviewed)
 }
 
 /// Has backups include the project's files.

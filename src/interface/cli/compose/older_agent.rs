@@ -1,16 +1,21 @@
-//! Describes the containers of agents of release 0.2.0, which report only allocations and checks.
+//! The work that older agents leave to the CLI: 0.3.0 runs no change, and 0.2.0 reports only
+//! allocations and checks.
 
 use std::time::Duration;
 
 use stead_api_client::v1;
+use stead_compose::deploy::Plan;
+use stead_compose::record::Edit;
 use stead_model::container::{self, Container, Health, State};
 use stead_model::reason::Symptom;
 use stead_model::{Allocation, Job};
+use stead_plan::compare::{self, Facts};
 use stead_view::status::CheckStatus;
 
 use crate::alloc::checks;
 use crate::client::Client;
 use crate::exit::Failure;
+use crate::project::Record;
 use crate::resolve::JobRef;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -77,4 +82,26 @@ pub(super) async fn warn_about_node(client: &Client, id: &str) {
              upgrade stead there",
         );
     }
+}
+
+/// Submits the job, and stores its inputs. Returns the ID of the evaluation.
+pub(super) async fn deploy(
+    record: Record<'_>,
+    plan: &Plan,
+    edit: &Edit,
+) -> Result<String, Failure> {
+    if let Some((old, new)) =
+        super::stack::read_job(record.client, record.job).await?.zip(plan.job())
+    {
+        compare::risks(&old, &new, &Facts::default()).iter().for_each(crate::change::print_risk);
+    }
+    let result = plan.apply(record.client).await.map_err(super::api::failure)?;
+    let error = record.save(edit).await.err();
+    if let Some(error) = error.filter(|it| !matches!(it.status, Some(404 | 405))) {
+        crate::output::note(format!(
+            "warning: failed to store the project's files: {}",
+            error.message
+        ));
+    }
+    Ok(result.eval_id)
 }

@@ -8,6 +8,7 @@ use stead_api_client::v1;
 use stead_compose::deploy;
 use stead_model::Job;
 use stead_model::container::{Health, State};
+use stead_model::fault::keeps_crashing;
 use stead_view::status::{
     CheckStatus, ClientStatus, DeploymentStatus, DesiredStatus, EvalStatus, TaskStatus,
 };
@@ -15,10 +16,11 @@ use stead_view::{Allocation, Deployment, Evaluation, TaskEvent, TaskState};
 use tokio::time::Instant;
 
 use super::deployed::instance_name;
-use super::faults::{Fault, Faults, Instance};
+use super::faults::{Fault, Faults, Instance, has_started};
 use super::launch::Submitted;
 use super::logs::last_lines;
 use crate::alloc::checks;
+use crate::change::steady::nanos;
 use crate::client::Client;
 use crate::exit::Failure;
 use crate::job::sleep;
@@ -29,8 +31,6 @@ use crate::{alloc_failures, format, monitor, output};
 const CONTEXT: &str = "Error reading the project's status";
 /// Idle time before health checks are polled, because a failing check produces no event.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Time for which a crash loop is tolerated. Many apps exit a few times while their database starts.
-const CRASH_LOOP_TIME: Duration = Duration::from_secs(30);
 /// Lines of each output stream that are shown for a failing service.
 const LOG_LINES: usize = 10;
 /// Types of the task events that are not printed.
@@ -299,7 +299,7 @@ impl<'a> Reporter<'a> {
         }
         let health = container.and_then(|it| it.health).filter(|_| launch.needs_health);
         let fault =
-            (instance.fault()).or_else(|| is_looping.then_some(Fault::Looping)).or_else(|| {
+            (instance.fault()).or_else(|| is_looping.then(|| instance.looping())).or_else(|| {
                 (health == Some(Health::Unhealthy) && !is_changed).then_some(Fault::Unhealthy)
             });
         if let Some(fault) = fault {
@@ -383,9 +383,10 @@ impl<'a> Reporter<'a> {
         let name = instance_name(alloc, task);
         let since = (!failures.is_empty())
             .then(|| self.failing.entry(name).or_insert_with(Instant::now).elapsed());
-        stead_model::fault::is_crash_loop(failures.len(), state.restarts)
+        let has_peer = self.up.plan.targets().len() > 1 && has_started(state);
+        failures.len() > 1
             && state.state() != TaskStatus::Running
-            && since.is_some_and(|time| time >= CRASH_LOOP_TIME)
+            && since.is_some_and(|time| keeps_crashing(state.restarts, nanos(time), has_peer))
     }
 
     async fn report_checks(&mut self, allocs: &[Allocation]) {

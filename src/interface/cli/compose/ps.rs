@@ -165,6 +165,13 @@ fn status(it: &Container, age: fn(i64, i64) -> String) -> String {
         (State::Running, Some(Health::Starting)) => format!("Up {up} (health: starting)"),
         (State::Running, Some(health)) => format!("Up {up} ({})", health.as_str()),
         (State::Paused, _) => format!("Up {up} (Paused)"),
+        // After a reboot, a container has no recorded exit.
+        (State::Restarting, _) if it.finished_at.is_never() => {
+            format!("Restarting ({})", stead_sys::text::excerpt(&it.message))
+        }
+        (State::Exited | State::Removed, _) if it.finished_at.is_never() => {
+            format!("Exited ({})", it.exit_code)
+        }
         (State::Restarting, _) => format!("Restarting ({}) {down} ago", it.exit_code),
         (State::Exited | State::Removed, _) => format!("Exited ({}) {down} ago", it.exit_code),
         (State::Sleeping, _) => format!("Sleeping {down}"),
@@ -241,4 +248,19 @@ fn row(stack: &Stack, it: &Container, is_full: bool) -> Row {
         "Status": status(it, render::age),
     });
     Row { fields, labels }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_without_an_exit_has_no_age() {
+        let it = Container {
+            state: State::Restarting,
+            message: "No disk".to_owned(),
+            ..Container::default()
+        };
+        assert_eq!(status(&it, render::age), "Restarting (No disk)");
+    }
 }

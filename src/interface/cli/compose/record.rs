@@ -1,7 +1,7 @@
 //! Keeps the record of a project in step with `up` and `down`.
 //!
-//! `up` submits the job itself, because it also pulls, builds and stops containers, and must work
-//! with an older agent. It then stores the inputs, from which the servers derive the same job.
+//! `up` converts the directory itself, because the leader cannot read it. It proposes the job with its
+//! inputs, from which the servers derive the same job.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -93,8 +93,7 @@ impl Inputs {
     pub(super) fn exposure(&self, launch: &Launch, project: &Project) -> Result<Exposure, Failure> {
         let is_own =
             |it: &Source| !matches!(it, Source::Directory { .. }) || *it == self.definition.source;
-        let last =
-            self.last.as_ref().filter(|it| keeps_exposure(it) && is_own(&it.definition.source));
+        let last = self.last.as_ref().filter(|it| is_own(&it.definition.source));
         let Some(View { definition, .. }) = last else { return Ok(launch.exposure.clone()) };
         let mut options = Options {
             domains: definition.domains.iter().filter_map(|it| it.parse().ok()).collect(),
@@ -149,19 +148,14 @@ impl Inputs {
             .hint("pass `-p NAME` for a separate project, or -take-over to run this one from here"))
     }
 
-    /// Stores the inputs of the applied `plan`.
-    pub(super) async fn store(
-        self,
-        record: Record<'_>,
-        project: &Project,
-        plan: &Plan,
-        choices: &Choices,
-    ) {
-        let (old, new) = (self.last.unwrap_or_default().definition, self.definition);
+    /// Returns the edit that stores the inputs of `plan`.
+    pub(super) fn edit(&self, project: &Project, plan: &Plan, choices: &Choices) -> Edit {
+        let (old, new) =
+            (self.last.clone().unwrap_or_default().definition, self.definition.clone());
         let dropped = |old: Items, new: &Items| -> BTreeSet<String> {
             old.0.into_keys().filter(|it| !new.0.contains_key(it)).collect()
         };
-        let edit = Edit {
+        Edit {
             source: Some(new.source),
             delete_files: dropped(old.files, &new.files),
             set_files: new.files,
@@ -174,13 +168,6 @@ impl Inputs {
             is_deployed: true,
             note: "compose up".to_owned(),
             ..Edit::default()
-        };
-        let error = record.save(&edit).await.err();
-        if let Some(error) = error.filter(|it| !matches!(it.status, Some(404 | 405))) {
-            output::note(format!(
-                "warning: failed to store the project's files: {}",
-                error.message
-            ));
         }
     }
 }
@@ -201,22 +188,17 @@ fn settings(mut settings: Settings, project: &Project, plan: &Plan, choices: &Ch
     settings
 }
 
-/// Whether an `up` after `down` or a purge serves the record's domains and public ports again. A
-/// project that only the commands of 0.2.0 have changed becomes private, as it did there.
-pub(super) fn keeps_exposure(View { definition, .. }: &View) -> bool {
-    match definition.source {
-        Source::Directory { .. } => definition.values != definition.source_values,
-        _ => !is_reconstructed(definition),
-    }
-}
-
-/// Whether `down` must keep the record, because it has the only copy of a file or a value.
+/// Whether `down` must keep the record, because it has the only copy of a file, a value, a domain or
+/// a public port.
 pub(super) fn is_only_copy(view: &View) -> bool {
-    let Definition { source, settings, values, source_values, .. } = &view.definition;
+    let Definition { source, settings, values, source_values, domains, public, .. } =
+        &view.definition;
     let Source::Directory { path } = source else { return true };
     let is_lost = |file: &String| !Path::new(path).join(file).is_file();
     (view.is_redacted && !values.0.is_empty())
         || values != source_values
+        || !domains.is_empty()
+        || !public.is_empty()
         || !Path::new(path).is_dir()
         || settings.compose_files.iter().any(is_lost)
 }

@@ -71,7 +71,7 @@ struct SharedArgs {
     /// Remove the services that are no longer in the files, without a confirmation
     #[arg(long)]
     remove_orphans: bool,
-    /// Confirm the removal of the services that are no longer in the files
+    /// Confirm the risks, and the removal of the services that are no longer in the files
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -153,6 +153,7 @@ impl SharedArgs {
             takes_ingress_ports: self.take_ingress_ports,
             ignores_docker_data: self.ignore_docker_data,
             takes_over: self.take_over,
+            accepts_risks: self.yes,
             node: self.node,
             pull: self.pull,
             build: self.build,
@@ -177,6 +178,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     launch.timeout = args.wait_timeout.filter(|it| *it > 0).map(Duration::from_secs);
     launch.prints_output = !(args.detach || args.wait || args.no_wait || args.no_start);
     let is_attached = launch.prints_output && args.foreground.is_attached();
+    launch.keeps_failure = is_attached;
     launch.is_quiet |= args.no_start || is_attached;
     if is_attached {
         return Box::pin(foreground::run(&args.foreground, &launch, &files, connection)).await;

@@ -24,7 +24,7 @@ pub(super) enum Command {
     List(list::Args),
     Load(load::Args),
     Remove(remove::Args),
-    /// Remove all unused images
+    /// Remove all unused images that can be pulled again
     Gc,
 }
 

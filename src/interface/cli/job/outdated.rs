@@ -44,14 +44,15 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         let call = v1::check_updates().json().query(&query).body(&json!({ "JobID": id }));
         client.call(call, CONTEXT).await?
     };
-    args.format.print(response, |updates: ImageUpdates| describe(&updates, args.all))
+    let minor_tags = response["MinorTags"].clone();
+    args.format.print(response, |updates: ImageUpdates| describe(&updates, &minor_tags, args.all))
 }
 
 fn job_name(namespace: &str, id: &str) -> String {
     if namespace == "default" { id.to_owned() } else { format!("{namespace}/{id}") }
 }
 
-fn describe(updates: &ImageUpdates, shows_all: bool) -> String {
+fn describe(updates: &ImageUpdates, minor_tags: &Value, shows_all: bool) -> String {
     let is_shown = |it: &&ImageStatus| {
         shows_all || it.status != ImageStatus::CURRENT || !it.newest_tag.is_empty()
     };
@@ -63,7 +64,10 @@ fn describe(updates: &ImageUpdates, shows_all: bool) -> String {
             Some((_, tag)) => short_image(&format!("{tag}@{}", it.available_digest)),
             None => String::new(),
         };
-        let (available, newest) = (format::or_none(&available), format::or_none(&it.newest_tag));
+        let minor = minor_tags[&it.image].as_str().filter(|_| !it.newest_tag.is_empty());
+        let newest = minor
+            .map_or_else(|| it.newest_tag.clone(), |tag| format!("{tag}, then {}", it.newest_tag));
+        let (available, newest) = (format::or_none(&available), format::or_none(&newest));
         rows.push(row([&job, &it.task, &it.image, &available, &newest, &it.mode, &it.status]));
         if it.apply_after > it.checked_at {
             let time = format::time(it.apply_after.0);

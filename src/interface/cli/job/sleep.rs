@@ -49,9 +49,38 @@ pub(crate) async fn command(client: &Client, job: &JobRef, goal: Goal) -> Outcom
             .hint(format!("if it is stopped, run {}", super::no_change::command("start", job))));
     }
     change(client, job, goal).await?;
+    if goal == Goal::Awake {
+        require_started(client, job).await?;
+    }
     let state = if goal == Goal::Awake { "awake" } else { "sleeping" };
     output::line(format!("Job \"{id}\" is {state}"));
     Ok(0)
+}
+
+/// Fails if a task still waits for its start. A wake skips a task that waits for its disk, for
+/// example, because that task does not sleep.
+async fn require_started(client: &Client, job: &JobRef) -> Result<(), Failure> {
+    let (mut index, mut cause) = (0, None);
+    let started = async {
+        while let Ok(all) = client.watch(job.at(v1::job_containers), &mut index, "").await {
+            cause =
+                waiting(&all).map(|it| format!("task \"{}\" waits: {}", it.service, it.message));
+            if cause.is_none() {
+                break;
+            }
+        }
+    };
+    tokio::time::timeout(REPORT_TIMEOUT, started).await.unwrap_or_default();
+    let Some(cause) = cause else { return Ok(()) };
+    Err(Failure::new(format!("Job \"{}\" is not running, because {cause}", job.id)))
+}
+
+fn waiting(all: &[Container]) -> Option<&Container> {
+    all.iter().filter(|it| !it.is_leaving && it.hold.is_none()).find(|it| {
+        // A poststop task has not started either, but its siblings have.
+        let mut siblings = all.iter().filter(|other| other.alloc_id == it.alloc_id);
+        it.state == State::Restarting || siblings.all(|other| other.state == State::Created)
+    })
 }
 
 /// Wakes the project if one of `containers` sleeps, and waits until it is ready.
@@ -95,5 +124,19 @@ pub(super) async fn mark(client: &Client, job: &JobRef, status: &mut String) {
     let allocs = client.call(job.at(v1::job_allocs), "").await.unwrap_or_default();
     if allocs.iter().any(|it| it.is_active() && it.is_sleeping()) {
         status.push_str(" (sleeping)");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_that_waits_for_its_start_is_not_awake() {
+        let waits = |states: [State; 2]| {
+            waiting(&states.map(|state| Container { state, ..Container::default() })).is_some()
+        };
+        assert!(waits([State::Running, State::Restarting]) && waits([State::Created; 2]));
+        assert!(!waits([State::Running, State::Created]));
     }
 }

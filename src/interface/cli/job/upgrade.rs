@@ -43,8 +43,8 @@ pub(crate) struct Args {
     /// Return without waiting for the result
     #[arg(long)]
     detach: bool,
-    /// Accepted for scripts; this command asks for no confirmation
-    #[arg(long, short = 'y', hide = true)]
+    /// Confirm the risks of the update, or the rollback
+    #[arg(long, short = 'y')]
     yes: bool,
     #[command(flatten)]
     format: OutputFormat,
@@ -54,10 +54,17 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     const CONTEXT: &str = "Error updating the job";
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
+    if args.rollback {
+        announce_rollback(&client, &job, args.yes).await?;
+    }
     let rollback = if args.rollback { "true" } else { "false" };
     let no_trash = if args.no_trash { "true" } else { "false" };
-    let query =
-        [("namespace", job.namespace.as_str()), ("rollback", rollback), ("no_trash", no_trash)];
+    let query = [
+        ("namespace", job.namespace.as_str()),
+        ("rollback", rollback),
+        ("no_trash", no_trash),
+        ("accept", if args.yes { "true" } else { "" }),
+    ];
     let body = json!({ "JobID": job.id });
     let mut run: UpdateRun =
         client.call(v1::apply_update().query(&query).body(&body), CONTEXT).await?;
@@ -79,8 +86,36 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         }
         format!("Update {}: {}", run.status.replace('-', " "), run.explanation)
     })?;
+    if run.status == UpdateRun::HELD {
+        output::note("hint: pass -yes to confirm the risks");
+    }
     let is_partial = has_succeeded && run.explanation.contains(SHARED_OMITTED);
     Ok(if is_partial { PARTIAL_EXIT_CODE } else { u8::from(!has_succeeded) })
+}
+
+/// Names the writes that a rollback takes back, and asks a person first.
+async fn announce_rollback(
+    client: &Client,
+    job: &resolve::JobRef,
+    yes: bool,
+) -> Result<(), Failure> {
+    let updates = client.find(v1::updates().namespace(&job.namespace).with("job", &job.id)).await;
+    let mut history = updates.unwrap_or_default().history.into_iter();
+    let Some(run) =
+        history.find(|it| [UpdateRun::APPLIED, UpdateRun::RUNNING].contains(&it.status.as_str()))
+    else {
+        return Ok(());
+    };
+    let time = crate::format::time(run.started_at.0);
+    output::note(format!(
+        "This returns {} to its images and data as of {time}, and takes back the writes since then.",
+        job.id
+    ));
+    if yes || !crate::change::can_ask() {
+        Ok(())
+    } else {
+        crate::change::confirm("Continue? [y/N]")
+    }
 }
 
 /// Waits for the end of an update, and prints its steps.
@@ -110,7 +145,7 @@ async fn follow(client: &Client, mut run: UpdateRun, is_quiet: bool) -> Result<U
     Ok(run)
 }
 
-/// Names each restarting container once. The update waits until its deadline for it to recover.
+/// Names each restarting container once.
 async fn report_restarts(client: &Client, run: &UpdateRun, reported: &mut BTreeSet<String>) {
     let query = [("namespace", run.namespace.as_str())];
     let containers =

@@ -77,6 +77,13 @@ async fn listen(client: &Client, chosen: Option<IpAddr>) -> Result<(), Failure> 
         Some(address) => address.to_string(),
         None => only_private(&status.candidates)?,
     };
+    for it in client.find(v1::operations()).await.unwrap_or_default() {
+        output::note(format!("warning: the agent's restart interrupts {} {:.8}", it.kind, it.id));
+        // A script cannot be asked, and proceeds.
+        if !output::confirm("Continue? [y/N]").unwrap_or(true) {
+            return Err(Failure::new("Nothing was changed"));
+        }
+    }
     let request = json!({ "Address": address, "AllowPublic": chosen.is_some() });
     client.call(v1::set_join_listener().body(&request), CONTEXT).await?;
     output::note(format!(

@@ -4,8 +4,10 @@ use serde_json::json;
 use stead_api_client::Route;
 use stead_compose::calls;
 use stead_compose::record::{Applied, Edit, Effect, Line, Preview, Problem, Subject};
+use stead_plan::api::{Plan, Request, Started};
 
 use super::{Record, show, wait};
+use crate::change::{self, confirm, steady};
 use crate::exit::{Failure, Outcome};
 use crate::format;
 use crate::output::{self, row, table};
@@ -25,7 +27,7 @@ pub(crate) struct Flags {
     /// Print the plan without applying it
     #[arg(long)]
     dry_run: bool,
-    /// Confirm a plan that removes a service or a login, or stops mounting a volume
+    /// Confirm the risks of the plan, and the removal of a service
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -44,18 +46,20 @@ pub(crate) struct Delete {
     format: OutputFormat,
 }
 
-pub(super) async fn save(record: Record<'_>, mut edit: Edit, flags: &Flags) -> Outcome {
-    let (plan, format) = (record.plan(&edit).await?, &flags.waiting.format);
-    report("warning", &plan.warnings);
-    report("error", &plan.errors);
-    if !plan.errors.is_empty() {
-        return Err(Failure::new("Nothing was changed"));
-    }
+pub(super) async fn save(record: Record<'_>, edit: Edit, flags: &Flags) -> Outcome {
+    let (mut request, format) = (Request { edit, ..Request::default() }, &flags.waiting.format);
+    let plan = match record.review(&request).await? {
+        Some(plan) => plan,
+        None => Plan { preview: record.plan(&request.edit).await?, ..Plan::default() },
+    };
+    report_problems(&plan.preview)?;
     let text = describe(&record.job.id, &plan);
     if flags.dry_run {
+        let mut json = json!(plan.preview);
+        json["Risks"] = json!(plan.risks);
         return show::print(
             format,
-            &json!(plan),
+            &json,
             format!("{text}\nNothing was changed, because of -dry-run"),
         );
     }
@@ -64,26 +68,50 @@ pub(super) async fn save(record: Record<'_>, mut edit: Edit, flags: &Flags) -> O
     } else {
         output::line(text);
     }
+    request.consent = change::consent(&plan.risks, flags.yes)?;
+    let is_asked = change::can_ask() && !plan.risks.is_empty();
     let removes = |it: &Line| {
         it.effect == Effect::Delete
-            && matches!(it.subject, Subject::Service | Subject::Volume | Subject::Login)
+            && (it.subject == Subject::Service
+                || (!is_asked && matches!(it.subject, Subject::Volume | Subject::Login)))
     };
-    if plan.lines.iter().any(removes) && !flags.yes {
+    if plan.preview.lines.iter().any(removes) && !flags.yes {
         confirm("Apply this plan? [y/N]")?;
     }
-    edit.expected_version.get_or_insert(plan.version);
-    let mut applied = record.save(&edit).await?;
-    applied.warnings.retain(|it| !plan.warnings.contains(it));
-    finish(record, &applied, false, &flags.waiting).await
+    request.edit.expected_version.get_or_insert(plan.preview.version);
+    let started = record.propose(&request, &plan.risks).await?;
+    let mut applied = match started.as_ref().and_then(|it| it.progress.applied.clone()) {
+        Some(applied) => applied,
+        None => record.save(&request.edit).await?,
+    };
+    applied.warnings.retain(|it| !plan.preview.warnings.contains(it));
+    finish(record, &applied, started.as_ref(), false, &flags.waiting).await
+}
+
+/// Prints the warnings and the errors of a plan, and fails if it has an error.
+pub(crate) fn report_problems(preview: &Preview) -> Result<(), Failure> {
+    report("warning", &preview.warnings);
+    report("error", &preview.errors);
+    preview.errors.is_empty().then_some(()).ok_or_else(|| Failure::new("Nothing was changed"))
+}
+
+async fn await_up(
+    record: Record<'_>,
+    applied: &Applied,
+    started: Option<&Started>,
+) -> Result<(), Failure> {
+    let Some(Started { plan, progress }) = started else { return wait::up(record, applied).await };
+    record.judged(progress, wait::up(record, applied)).await?;
+    if progress.is_judged { Ok(()) } else { steady::wait(record, &plan.new_code).await }
 }
 
 /// Starts or restarts a project.
 pub(super) async fn run(record: Record<'_>, route: Route<Applied>, waiting: &Waiting) -> Outcome {
-    finish(record, &record.send(route).await?, false, waiting).await
+    finish(record, &record.send(route).await?, None, false, waiting).await
 }
 
 pub(super) async fn stop(record: Record<'_>, waiting: &Waiting) -> Outcome {
-    finish(record, &record.send(calls::stop_project).await?, true, waiting).await
+    finish(record, &record.send(calls::stop_project).await?, None, true, waiting).await
 }
 
 /// Starts a stopped project, and waits for its services.
@@ -111,18 +139,20 @@ pub(super) async fn delete(record: Record<'_>, args: &Delete) -> Outcome {
     show::print(&args.format, &json!(applied), format!("Deleted project \"{name}\"{rest}"))
 }
 
-fn confirm(prompt: &str) -> Result<(), Failure> {
-    output::confirm(prompt)?.then_some(()).ok_or_else(|| Failure::new("Nothing was changed"))
-}
-
-async fn finish(record: Record<'_>, applied: &Applied, stops: bool, waiting: &Waiting) -> Outcome {
+async fn finish(
+    record: Record<'_>,
+    applied: &Applied,
+    started: Option<&Started>,
+    stops: bool,
+    waiting: &Waiting,
+) -> Outcome {
     report("warning", &applied.warnings);
     let diversion = waiting.format.is_given().then(output::divert);
     let state = match (waiting.detach, stops) {
         (true, true) => "stopping",
         (true, false) => "starting",
         (false, true) => wait::stopped(record).await.map(|()| "stopped")?,
-        (false, false) => Box::pin(wait::up(record, applied)).await.map(|()| "up")?,
+        (false, false) => Box::pin(await_up(record, applied, started)).await.map(|()| "up")?,
     };
     drop(diversion);
     let text = format!("Project \"{}\" is {state}, at version {}", record.job.id, applied.version);
@@ -139,10 +169,20 @@ fn report(level: &str, problems: &[Problem]) {
     }
 }
 
-fn describe(name: &str, plan: &Preview) -> String {
-    let rows = plan.lines.iter().map(|it| {
-        row(["", &format::scalar(&json!(it.subject)), &it.name, &format::scalar(&json!(it.effect))])
+pub(crate) fn describe(name: &str, Plan { preview, new_code, data, target, .. }: &Plan) -> String {
+    let rows = preview.lines.iter().map(|it| {
+        let is_new = it.subject == Subject::Service
+            && it.effect != Effect::Create
+            && new_code.contains(&it.name);
+        let effect = if is_new {
+            "update, with new code".to_owned()
+        } else {
+            format::scalar(&json!(it.effect))
+        };
+        row(["", &format::scalar(&json!(it.subject)), &it.name, &effect])
     });
-    let node = plan.node_name.as_ref().map(|it| format!(" on node {it}")).unwrap_or_default();
-    format!("Project \"{name}\"{node}\n{}", table(&rows.collect::<Vec<_>>()))
+    let copies =
+        data.iter().filter(|_| target.is_none()).map(|it| row(["", "data", it, "snapshot"]));
+    let node = preview.node_name.as_ref().map(|it| format!(" on node {it}")).unwrap_or_default();
+    format!("Project \"{name}\"{node}\n{}", table(&rows.chain(copies).collect::<Vec<_>>()))
 }

@@ -7,7 +7,7 @@ mod show;
 pub(crate) mod wait;
 
 pub(crate) use api::Record;
-pub(crate) use change::start;
+pub(crate) use change::{describe as describe_plan, report_problems, start};
 pub(crate) use show::describe_source;
 use stead_compose::calls::{restart_project, start_project};
 

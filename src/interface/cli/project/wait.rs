@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use stead_compose::record::Applied;
 use stead_model::container::{Container, Health, State};
+use stead_model::fault::keeps_crashing;
+use stead_sys::clock;
 
 use super::Record;
+use crate::change::steady::nanos;
 use crate::compose::{check_routes, find_containers};
 use crate::exit::Failure;
 use crate::job::{failover, standby};
 use crate::monitor;
 
-/// Restarts during the wait that count as a crash loop. Apps exit while their database starts.
-const MAX_RESTARTS: u64 = 8;
 const PLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn stopped(record: Record<'_>) -> Result<(), Failure> {
@@ -38,11 +39,15 @@ pub(crate) async fn up(record: Record<'_>, applied: &Applied) -> Result<(), Fail
         until(record, is_up).await
     };
     let crashed = async {
-        let mut first = BTreeMap::new();
+        let (mut first, mut failing) = (BTreeMap::new(), None);
         let mut is_looping = |it: &Container| {
             let restarts =
                 it.restarts.saturating_sub(*first.entry(it.id.clone()).or_insert(it.restarts));
-            if restarts >= MAX_RESTARTS && it.job_version >= applied.job_version {
+            let since =
+                (restarts > 0).then(|| failing.get_or_insert_with(clock::monotonic).elapsed());
+            let is_crashing = it.state == State::Restarting
+                && keeps_crashing(restarts, nanos(since.unwrap_or_default()), first.len() > 1);
+            if is_crashing && it.job_version >= applied.job_version {
                 return Err("keeps failing, and is still being restarted".to_owned());
             }
             Ok(false)
@@ -97,7 +102,7 @@ async fn until(
 fn failure(record: Record<'_>, text: &str) -> Failure {
     let name = &record.job.id;
     Failure::new(text).hint(format!(
-        "`stead compose -p {name} logs` shows the output, and `stead project history {name}` the \
-         versions to revert to"
+        "`stead compose -p {name} logs` shows the output, and `stead undo {name}` returns to \
+         the previous version"
     ))
 }

@@ -64,6 +64,7 @@ fn is_scratch(path: &Path) -> bool {
         || lists(SCRATCH_NAMES, name.trim_start_matches('.'))
         || has_extension(path, SCRATCH_EXTENSIONS)
         || name.contains(".log.")
+        || name.starts_with("celerybeat-schedule")
 }
 
 /// Judges a file that was written `delay` after a start. `is_shipped` if the image has that path.

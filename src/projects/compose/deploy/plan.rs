@@ -204,7 +204,8 @@ async fn dry_run(
     stored: Option<&Job>,
 ) -> Result<(JobPlan, Diff), Error> {
     let (body, failed) = (json!({ "Job": job, "Diff": true }), failed_to("plan the job"));
-    let mut dry_run = api.send(v1::plan_job(id).body(&body)).await.map_err(&failed)?;
+    let mut dry_run =
+        api.send(v1::plan_job(id).with("risks", "false").body(&body)).await.map_err(&failed)?;
     // The plan is only valid for the job that it was derived from.
     dry_run.job_modify_index = stored.map_or(0, |job| job.job_modify_index);
     let diff = stead_api::decode::from_value(dry_run.diff.clone());

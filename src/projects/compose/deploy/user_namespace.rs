@@ -119,7 +119,7 @@ mod tests {
             let warnings = ["off", "auto", "required"].map(|setting| {
                 let job = json!({"ID": "p", "Meta": {META: setting}, "TaskGroups": [group]});
                 let job = crate::deploy::remembered::decode_job(&job).unwrap();
-                review(&Project::default(), &job, None, support).ok().map(|it| it.len())
+                review(&Project::default(), &job, support).ok().map(|it| it.len())
             });
             assert_eq!(warnings, [Some(0), Some(1), None]);
         }

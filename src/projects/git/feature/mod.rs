@@ -1,7 +1,7 @@
 //! Deployments from git as a feature of the agent.
 //!
 //! - `record` is the stored state of a repository, which `routes` and `settings` change.
-//! - `leader` follows each branch, and deploys its commits through the API as the grantor.
+//! - `leader` follows each branch, and proposes its commits as changes of the grantor.
 //! - `node` stores files and images on the node of a project.
 
 mod leader;
@@ -14,9 +14,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use stead_alert::feature::Alerts;
-use stead_feature::{Context, Feature, Route, Store, fail};
-use stead_http::node_api::{NodeApiError, NodeApiResult};
-use stead_model::JobKey;
+use stead_feature::{Context, Feature, Route, fail};
+use stead_http::node_api::NodeApiError;
 use stead_operation::feature::Engine;
 use stead_sys::error::ErrorKind;
 use tokio::sync::{Mutex, Semaphore};
@@ -29,7 +28,6 @@ const MAX_CHECKOUTS: usize = 4;
 pub struct Git {
     cx: Arc<Context>,
     alerts: Arc<Alerts>,
-    engine: Arc<Engine>,
     /// Held from the read of a record to its write.
     changing: Mutex<()>,
     checkouts: Semaphore,
@@ -56,20 +54,14 @@ impl Feature for Git {
         }
         self.while_leading("git", &self, |it, store| Box::pin(leader::lead(it, store)));
     }
-
-    fn activity(&self, store: &Store, job: &JobKey) -> NodeApiResult<Option<&'static str>> {
-        let all = record::all(store)?;
-        let is_changed = all.iter().any(|record| record.changed_jobs().contains(job));
-        Ok(is_changed.then_some("a deployment of the job from git is in progress"))
-    }
 }
 
 impl Git {
-    pub fn new(cx: &Arc<Context>, alerts: &Arc<Alerts>, engine: &Arc<Engine>) -> Self {
+    pub fn new(cx: &Arc<Context>, alerts: &Arc<Alerts>, _engine: &Arc<Engine>) -> Self {
         Self {
             cx: Arc::clone(cx),
             alerts: Arc::clone(alerts),
-            engine: Arc::clone(engine),
+
             changing: Mutex::default(),
             checkouts: Semaphore::new(MAX_CHECKOUTS),
             writing: Arc::default(),

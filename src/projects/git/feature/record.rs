@@ -1,4 +1,4 @@
-//! The stored state of a repository: its settings, its history, and the journal of a deployment.
+//! The stored state of a repository: its settings, its history, and its next deployment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,6 +8,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::acl::{MAINTENANCE_NAMESPACE, Secret};
 pub(super) use stead_model::job_meta::GIT_META as JOB_META;
 use stead_model::{Index, JobKey, VariableKey};
+use stead_plan::risk::Consent;
 use stead_state::{RowKey, Topic};
 use stead_sys::error::ErrorKind;
 use stead_view::git::Deployment;
@@ -20,6 +21,7 @@ pub(super) const MAX_HISTORY: usize = 20;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(super) struct Record {
     /// Random. It is the end of the record's path, and is new if the repository is added again.
     pub id: String,
@@ -52,7 +54,14 @@ pub(super) struct Record {
     /// Newest first.
     pub history: Vec<Deployment>,
     /// Set while the first entry of `history` is in progress.
-    pub journal: Option<Journal>,
+    #[serde(rename = "journal")]
+    pub current: Option<Current>,
+    /// The IDs of the risks for which the last deployment is held.
+    pub held: BTreeSet<String>,
+    /// Whether a release after 0.3.0 has added the repository.
+    pub holds_risks: bool,
+    /// The cluster's last restore, as of the last check.
+    pub restored_at: i64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -68,35 +77,26 @@ pub(super) struct Request {
     pub commit: Option<String>,
     /// ID of a second node that builds the images, so that the project can move there.
     pub build_on: Option<String>,
+    pub consent: Consent,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Phase {
-    #[default]
-    Apply,
-    Verify,
-    RollBack,
-}
-
+/// The deployment that is being prepared, or whose change runs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Journal {
-    pub phase: Phase,
+pub(super) struct Current {
     pub request: Request,
-    /// The number of times that the phase was started.
+    /// The number of times that it was prepared.
     pub attempts: u32,
-    /// The index before the first change. Earlier failures do not count.
-    pub since: Index,
-    /// The jobs that may have been changed, each with its previous version if it existed.
-    pub jobs: BTreeMap<String, Option<u64>>,
-    /// The previous version of the project: zero for a new one, and `None` for job files.
-    pub project_version: Option<u64>,
-    /// The former counts of the groups that were stopped for a change of their files.
-    pub suspended: BTreeMap<String, i64>,
+    /// ID of its change.
+    pub change: String,
+    pub is_project: bool,
     /// Becomes [`Record::digests`] on success.
     pub digests: BTreeMap<String, String>,
-    /// The node whose working copy may have been changed.
-    pub nodes: BTreeSet<String>,
+    /// The phase in which 0.3.0 has left it, or empty.
+    #[serde(skip_serializing)]
+    pub phase: String,
+    /// The former counts of the groups that 0.3.0 has stopped for it.
+    pub suspended: BTreeMap<String, i64>,
 }
 
 impl Record {
@@ -131,10 +131,6 @@ impl Record {
 
     pub(super) fn has_project(&self, store: &Store) -> NodeApiResult<bool> {
         Ok(stead_project::Record::read(store, &self.project_key())?.current().is_some())
-    }
-
-    pub(super) fn changed_jobs(&self) -> Vec<JobKey> {
-        self.journal.iter().flat_map(|it| it.jobs.keys()).map(|id| self.job_key(id)).collect()
     }
 
     /// Returns the jobs that came from this repository's job files, and are not stopped.

@@ -7,11 +7,12 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::Timestamp;
 use stead_model::acl::Capability::{ReadJob, ReadLogs, SubmitJob};
 use stead_model::acl::{Permission, Secret};
+use stead_plan::risk::Consent;
 use stead_sys::error::ErrorKind;
 use stead_sys::ids;
 use stead_view::git::{Deployment, Log, Repository};
 
-use super::leader::{is_stopped, resolve_alert};
+use super::leader::resolve_alert;
 use super::record::{self, Record, Request};
 use super::{Git, invalid, node, settings};
 
@@ -94,12 +95,12 @@ fn describe(
             deployment.message.clear();
         }
     }
-    if record.problem.is_empty() && record.journal.is_none() && record.is_orphaned(&git.store()?)? {
+    if record.problem.is_empty() && record.current.is_none() && record.is_orphaned(&git.store()?)? {
         "the project was deleted; hint: remove the repository, or deploy it again"
             .clone_into(&mut record.problem);
     }
     let status = match record.history.first() {
-        _ if record.journal.is_some() => Deployment::DEPLOYING,
+        _ if record.current.is_some() => Deployment::DEPLOYING,
         _ if record.request.is_some() => Repository::CHECKING,
         _ if record.is_paused => Repository::PAUSED,
         _ if !record.problem.is_empty() => Repository::BLOCKED,
@@ -171,7 +172,20 @@ async fn deploy(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<Record>
     if build_on.is_none() && !name.is_empty() {
         return Err(invalid(format!("invalid node {name:?}: expected the name of a node")));
     }
+    let accepts = request.param("accept") == "true";
+    let held = record
+        .history
+        .first()
+        .filter(|it| accepts && it.status == Deployment::HELD && commit.is_none());
+    let consent = match held {
+        // A later commit may have other risks.
+        Some(_) => Consent::Given(record.held.clone()),
+        None if accepts => Consent::All,
+        None => Consent::Absent,
+    };
+    let commit = commit.or_else(|| held.filter(|it| it.commit != record.seen));
     let wanted = Request {
+        consent,
         build_on,
         id: ids::random_u64(),
         user: Some(record::shorten(Caller::of(&request).name(), 60)),
@@ -209,7 +223,8 @@ async fn webhook(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<()> {
 async fn remove(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<()> {
     let (store, _changing) = (git.store()?, git.changing.lock().await);
     let record = find(git, request)?;
-    if record.changed_jobs().iter().any(|key| !is_stopped(&store.0.state(), key)) {
+    let change = record.current.as_ref().map(|it| stead_change::journal::find(&store, &it.change));
+    if change.transpose()?.flatten().is_some() {
         let text = "a deployment is changing the services; hint: wait until it has finished";
         return Err(fail(ErrorKind::Conflict, text));
     }

@@ -103,6 +103,7 @@ fn new(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<Record> {
         namespace: namespace.to_owned(),
         name: name.to_owned(),
         poll_seconds: DEFAULT_POLL_SECONDS,
+        holds_risks: true,
         webhook_secret: ids::uuid().into(),
         ..Record::default()
     })

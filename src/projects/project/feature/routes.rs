@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
-use stead_compose::record::{Applied, Edit};
-use stead_feature::{Route, decode, fail, respond, routes};
+use futures::future::BoxFuture;
+use stead_compose::record::Applied;
+use stead_feature::{Route, fail, respond, routes};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Capability::{
-    AllocLifecycle, DeregisterJob, HostVolumeDelete, HostVolumeWrite, ListJobs, PlanJob, PurgeJob,
-    ReadJob, RegisterJob, RevertJob, SubmitJob,
+    AllocLifecycle, DeregisterJob, HostVolumeDelete, HostVolumeWrite, ListJobs, PurgeJob, ReadJob,
+    RevertJob, SubmitJob,
 };
 use stead_model::acl::Permission;
 use stead_sys::error::ErrorKind;
 
 use crate::session::Session;
-use crate::{Projects, apply, control, delete, plan, read, user_namespace};
+use crate::{Projects, control, delete, read, user_namespace};
 
 pub(crate) const ALL: &[Route<Projects>] = routes! { |cx: Projects, r|
     Get "projects", Namespace(&[ListJobs, ReadJob]), State
@@ -23,10 +24,6 @@ pub(crate) const ALL: &[Route<Projects>] = routes! { |cx: Projects, r|
         => respond(&user_namespace::support(&cx.cx.store()?.0.state(), r.param("node")));
     Get "project/*/versions", Namespace(&[ReadJob]), State
         => respond(&read::versions(&Session::new(cx, &r)?)?);
-    Put "project/*/plan", Namespace(&[SubmitJob, PlanJob]), Leader => {
-        let (session, edit) = (Session::new(cx, &r)?, decode::<Edit>(r.body)?);
-        respond(&Box::pin(plan::preview(&session, &edit)).await?)
-    };
     Put "project/*/stop", Namespace(&[SubmitJob, PurgeJob, DeregisterJob]), Leader
         => change(cx, r, Change::Stop).await;
     Put "project/*/start", Namespace(&[SubmitJob, RevertJob]), Leader
@@ -35,14 +32,11 @@ pub(crate) const ALL: &[Route<Projects>] = routes! { |cx: Projects, r|
         => change(cx, r, Change::Restart).await;
     Get "project/*", Namespace(&[ReadJob]), State
         => respond(&read::view(&Session::new(cx, &r)?, &r)?);
-    Put "project/*", Namespace(&[SubmitJob, RegisterJob]), Leader
-        => change(cx, r, Change::Save(decode(r.body)?)).await;
     Delete "project/*", Namespace(&[SubmitJob, PurgeJob]), Leader
         => change(cx, r, Change::Delete { trashes_volumes: trashes_volumes(&r)? }).await;
 };
 
 enum Change {
-    Save(Box<Edit>),
     Stop,
     Start,
     Restart,
@@ -52,7 +46,6 @@ enum Change {
 impl Change {
     async fn run(self, session: &Session) -> NodeApiResult<Applied> {
         match self {
-            Self::Save(edit) => Box::pin(apply::save(session, &edit)).await,
             Self::Stop => Box::pin(control::stop(session)).await,
             Self::Start => Box::pin(control::start(session)).await,
             Self::Restart => Box::pin(control::restart(session)).await,
@@ -74,25 +67,36 @@ fn trashes_volumes(request: &FeatureRequest<'_>) -> NodeApiResult<bool> {
     }
 }
 
-/// Runs a change in a task, which outlives the request, but not this server's leadership.
 async fn change(
     projects: &Arc<Projects>,
     request: FeatureRequest<'_>,
     change: Change,
 ) -> NodeApiResult<FeatureResponse> {
     let session = Session::new(projects, &request)?;
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    let mut leadership = session.store.0.raft().leadership();
-    let term = leadership.borrow_and_update().term();
-    projects.cx.spawn("project-change", async move {
-        let deposed =
-            async { leadership.wait_for(|now| term.is_some() && now.term() != term).await.is_ok() };
-        tokio::select! {
-            biased;
-            _ = deposed => {}
-            result = change.run(&session) => drop(sender.send(result)),
-        }
-    });
-    let text = "the leader stopped during the change; hint: check the project, and try again";
-    respond(&receiver.await.map_err(|_| fail(ErrorKind::Unavailable, text))??)
+    projects.detach(Box::pin(async move { respond(&change.run(&session).await?) })).await
+}
+
+impl Projects {
+    /// Runs a change in a task, which outlives the request, but not this server's leadership.
+    #[doc(hidden)]
+    pub async fn detach(
+        &self,
+        change: BoxFuture<'static, NodeApiResult<FeatureResponse>>,
+    ) -> NodeApiResult<FeatureResponse> {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let mut leadership = self.cx.server()?.raft().leadership();
+        let term = leadership.borrow_and_update().term();
+        self.cx.spawn("project-change", async move {
+            let deposed = async {
+                leadership.wait_for(|now| term.is_some() && now.term() != term).await.is_ok()
+            };
+            tokio::select! {
+                biased;
+                _ = deposed => {}
+                result = change => drop(sender.send(result)),
+            }
+        });
+        let text = "the leader stopped during the change; hint: check the project, and try again";
+        receiver.await.map_err(|_| fail(ErrorKind::Unavailable, text))?
+    }
 }

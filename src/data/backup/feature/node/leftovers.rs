@@ -22,7 +22,14 @@ pub(super) async fn put(local: &Local<'_>, operation: Operation) -> NodeApiResul
         if operation.ends_failed_update {
             trash.mark_leftovers(&operation.id);
         }
-        if operation.phase == Phase::Committed { trash.remove_held(&operation.id) } else { Ok(()) }
+        // The history of an app keeps its data after an undo, unless that has used the entry itself.
+        let is_undo = operation.id.starts_with("update-")
+            && operation.entries.iter().all(|it| it.lent.is_none() && it.leftover.is_some());
+        if operation.phase == Phase::Committed && !is_undo {
+            trash.remove_held(&operation.id)
+        } else {
+            Ok(())
+        }
     });
     moved.await.map_err(failed("move the replaced data to the trash"))
 }

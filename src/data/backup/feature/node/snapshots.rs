@@ -27,8 +27,8 @@ use crate::local::space::Budget;
 use crate::local::{mirror, paths};
 use crate::manifest::{Item, Status};
 
-/// Limit of the pause after a warm copy. The app has stopped, so its database has no requests.
-const MAX_WARM_PAUSE: Duration = Duration::from_mins(5);
+/// Limit of the pause after a warm copy, which must not fail a change for a large changed file.
+const MAX_WARM_PAUSE: Duration = Duration::from_mins(2);
 
 /// Returns the selected volumes with the survey of all.
 async fn select(local: &Local<'_>, selection: Selection) -> NodeApiResult<(Survey, Vec<Volume>)> {

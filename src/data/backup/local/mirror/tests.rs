@@ -1,5 +1,4 @@
 use std::collections::BTreeMap;
-use std::fs;
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _, symlink};
 
 use nix::sys::stat::Mode;

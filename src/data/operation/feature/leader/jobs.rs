@@ -133,7 +133,16 @@ impl Groups {
                 {
                     return Ok(());
                 }
-                let view = view(&state, &job, since);
+                let mut view = view(&state, &job, since);
+                if new_since.is_some() && !self.names.is_empty() {
+                    // The failure of another group is not that of the new code.
+                    view.deployment.take_if(|deployment| {
+                        let mut own =
+                            deployment.task_groups.iter().filter(|it| self.contains(it.0));
+                        own.all(|(_, it)| it.healthy_allocs >= it.desired_total)
+                            && !deployment.requires_promotion()
+                    });
+                }
                 observer.observe = observe.unwrap_or_else(|| observation(&view));
                 let canaries = view.deployment.filter(|_| view.awaits_promotion());
                 (observer.step(&view, steady()), canaries.map(|deployment| deployment.id.clone()))

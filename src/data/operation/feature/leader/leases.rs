@@ -5,11 +5,14 @@ use std::time::Duration;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_state::records::RECORD_TOPIC;
+use stead_state::{State, Table, Topic};
+use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 use tokio::sync::MutexGuard;
 
 use crate::Lease;
 use crate::feature::Engine;
+use crate::health::VERDICT_TIME;
 use crate::machine::{Admission, admission, urgent_admission};
 
 /// Time for the features of a new leader to resume their operations.
@@ -53,12 +56,47 @@ impl Engine {
 
     pub(super) async fn acquire(&self, store: &Store, wanted: Lease) -> NodeApiResult<()> {
         let is_new = Lease::find(&store.0.state(), &wanted.id).is_none();
-        let _turn = if is_new { Some(self.exclude(store).await) } else { None };
+        let _turn = if is_new { Some(self.await_verdicts(store, &wanted).await?) } else { None };
         self.extend(store, wanted).await
     }
 
+    /// Like [`Self::exclude`], and also waits for the verdict on a change. That has no lease meanwhile,
+    /// and the `wanted` one would prevent its rollback. A lease without jobs may later get any.
+    async fn await_verdicts(
+        &self,
+        store: &Store,
+        wanted: &Lease,
+    ) -> NodeApiResult<MutexGuard<'_, ()>> {
+        let (features, mut deadline) = (self.features()?, None);
+        let is_judged = |state: &State| {
+            let mut keys = state
+                .jobs()
+                .map(|job| job.key())
+                .filter(|it| wanted.jobs.is_empty() || wanted.jobs.contains(it));
+            keys.any(|key| {
+                Lease::of_job(state, &key).is_none()
+                    && matches!(features.activity(store, &key), Ok(Some(_)))
+            })
+        };
+        loop {
+            let turn = self.exclude(store).await;
+            let left = deadline
+                .get_or_insert_with(|| clock::monotonic() + VERDICT_TIME)
+                .saturating_duration_since(clock::monotonic());
+            if left.is_zero() || !is_judged(&store.0.state()) {
+                return Ok(turn);
+            }
+            drop(turn);
+            store
+                .wait_for(&[Topic::Table(Table::Variables)], left, |state| {
+                    (!is_judged(state)).then_some(())
+                })
+                .await;
+        }
+    }
+
     pub(super) async fn acquire_urgently(&self, store: &Store, wanted: Lease) -> NodeApiResult<()> {
-        self.admit(store, wanted.clone(), urgent_admission).await?;
+        self.admit(&Store(store.0.urgent()), wanted.clone(), urgent_admission).await?;
         if self.turn.try_lock().is_err() {
             self.overtaking.lock().await.insert(wanted.id.clone(), wanted);
         }

@@ -36,6 +36,8 @@ pub(crate) type Checks = BTreeMap<[String; 4], Tracked>;
 pub(crate) struct Tracked {
     pub check: Check,
     pub candidates: Candidates,
+    /// See [`Found::minor_tag`].
+    minor_tag: String,
     /// Number of consecutive checks that have failed.
     pub failures: u32,
     /// Time of the last check that could not use a cached tag list.
@@ -174,6 +176,7 @@ async fn check(cx: &Updates, store: &Store, job: &Job, subject: &Subject<'_>, ur
             // The other checks list no tags.
             if urgency == Urgency::Requested || *follow != Follow::Digest {
                 own.check.newest_tag.clone_from(&found.newest_tag);
+                own.minor_tag.clone_from(&found.minor_tag);
             }
             own.accept(found, subject, &record);
         }
@@ -190,6 +193,15 @@ pub(super) fn tracked(cx: &Updates, job: &Job, subject: &Subject<'_>) -> Option<
 /// Returns the latest check of a task's image.
 pub(crate) fn latest(cx: &Updates, job: &Job, subject: &Subject<'_>) -> Option<Check> {
     tracked(cx, job, subject).map(|it| it.check)
+}
+
+/// Returns each image that has a [`Found::minor_tag`], with that tag.
+pub(crate) fn minor_tags(cx: &Updates, job: &Job) -> Vec<(String, String)> {
+    let entry = |it: &Subject<'_>| {
+        let tag = tracked(cx, job, it)?.minor_tag;
+        (!tag.is_empty()).then(|| (it.name.with(it.name.tag, ""), tag))
+    };
+    Subject::all(job).iter().filter_map(entry).collect()
 }
 
 /// Returns the status of each image of a job, in the order of [`Subject::all`].

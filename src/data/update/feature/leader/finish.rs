@@ -1,55 +1,36 @@
-//! Ends an update: starts the stopped groups, frees the snapshot and the images, and reports the
-//! result. Every step can be repeated.
+//! Records and reports the result of an update. Every step can be repeated.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use stead_alert::{Alert, Event, job_subject};
-use stead_backup::trashed;
+use stead_change::journal::Journal as Outcome;
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Nanos, Node, Timestamp};
-use stead_operation::feature::jobs;
-use stead_server::DeregisterJob;
+use stead_plan::api::Status;
 use stead_sys::error::ErrorKind;
-use stead_view::{TrashEntry, UpdateRun, short_image};
+use stead_view::{ImageChange, UpdateRun, short_image};
 
-use super::run::Update;
-use super::{retag, snapshot};
-use crate::feature::{Updates, edit_record, node, read_record};
+use super::run::{Update, changed};
+use super::schedule::own_pins;
+use crate::feature::{Updates, edit_record, node, now};
 use crate::record::{Journal, Record};
-use crate::spec;
+use crate::spec::{ImageName, Pin};
 
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Attempts to reach a node, as after a restart. Later passes do the rest.
-const RETIRE_ATTEMPTS: u32 = 15;
 /// Delays before the next automatic attempt. That after a failed snapshot is long, because each
 /// attempt stops the job.
 const PULL_RETRY_DELAY: Nanos = Nanos::from_secs(3600);
 const SNAPSHOT_RETRY_DELAY: Nanos = Nanos::from_secs(86_400);
 
-/// Starts the groups that are still stopped. After an abandoned rollback, stops the job instead,
-/// because its images may not match its data.
-pub(super) async fn resume(store: &Store, update: &Update) -> NodeApiResult<()> {
-    let (journal, groups) = (&update.journal, update.stopped_groups());
-    let Some(job) = store.0.state().job(&groups.job).cloned() else { return Ok(()) };
-    let is_abandoned = journal.keeps_snapshot && journal.run.status == UpdateRun::FAILED;
-    if is_abandoned {
-        store.0.deregister_job(&groups.job, DeregisterJob::default()).await?;
-    } else if spec::is_paused(&job) && groups.await_exit(store).await.is_err() {
-        tracing::warn!(job = %job.id, "tasks did not exit before the end of an image update");
-    }
-    let resumed = jobs::edit(store, &groups.job, None, |job, _| spec::resume(job, i64::MAX)).await;
-    // The next submission of a stopped job restores its counts too.
-    resumed.or_else(|error| if is_abandoned { Ok(()) } else { Err(error) })
-}
-
-/// Reports and stores the result of an update whose lease is released.
-pub(super) async fn record(cx: &Updates, store: &Store, mut update: Update) -> NodeApiResult<()> {
-    Box::pin(retag::follow(cx, store, &mut update)).await;
-    let kept = dispose(cx, store, &mut update).await?;
-    dispose_shared(cx, store, &mut update).await;
-    let (journal, key) = (&update.journal, update.journal.key());
+pub(super) async fn record(
+    cx: &Updates,
+    store: &Store,
+    update: Update,
+    outcome: &Outcome,
+) -> NodeApiResult<()> {
+    let Update { mut journal, is_undo, no_trash, .. } = update;
+    let (key, status) = (journal.key(), outcome.progress.status);
+    conclude(&mut journal, is_undo, outcome);
     let nodes: Vec<Arc<Node>> = {
         let state = store.0.state();
         journal.nodes.iter().filter_map(|id| state.node(id).cloned()).collect()
@@ -59,20 +40,32 @@ pub(super) async fn record(cx: &Updates, store: &Store, mut update: Update) -> N
         node::release(cx, &node).await.unwrap_or_default();
     }
     // The operator sees the refusal of a requested rollback.
-    if !update.is_undo || journal.keeps_snapshot || journal.run.status == UpdateRun::ROLLED_BACK {
-        report(cx, journal).await;
+    if !is_undo || journal.keeps_snapshot || journal.run.status == UpdateRun::ROLLED_BACK {
+        report(cx, &journal).await;
     }
     let job = store.0.state().job(&key).cloned();
     let edit = |record: &mut Record| {
+        if !is_undo && !outcome.deployed_at.is_never() {
+            note_deployment(store, record, &journal, outcome.deployed_at);
+        }
         record.add_run(UpdateRun { finished_at: journal.since, ..journal.run.clone() });
-        record.kept = kept;
+        match (status, is_undo) {
+            (Status::Applied, false) if no_trash && !journal.volumes.is_empty() => {
+                record.kept = None;
+            }
+            (Status::Applied | Status::Abandoned, false) => record.kept = Some(journal.clone()),
+            (Status::Applied | Status::Failed, true) => record.kept = None,
+            _ => {}
+        }
         record.retry_at = match journal.run.status.as_str() {
-            UpdateRun::FAILED if !update.has_data() => journal.since.plus(PULL_RETRY_DELAY),
+            UpdateRun::FAILED | UpdateRun::HELD if outcome.begun_at.is_none() => {
+                journal.since.plus(PULL_RETRY_DELAY)
+            }
             UpdateRun::FAILED => journal.since.plus(SNAPSHOT_RETRY_DELAY),
             _ => Timestamp::NEVER,
         };
         if let Some(job) = &job {
-            record.pins = spec::pins(job);
+            record.pins = own_pins(store, job);
         }
     };
     if let Err(error) = edit_record(store, &key, edit).await {
@@ -87,104 +80,46 @@ pub(super) async fn record(cx: &Updates, store: &Store, mut update: Update) -> N
     Ok(())
 }
 
-/// Moves the copy that is no longer needed to the trash, and adds that to the explanation. Returns
-/// the update that can be rolled back from now on.
-async fn dispose(
-    cx: &Updates,
-    store: &Store,
-    update: &mut Update,
-) -> NodeApiResult<Option<Journal>> {
-    let Update { journal, is_undo, no_trash, .. } = update;
-    let earlier = read_record(store, &journal.key())?.kept;
-    let is_applied = journal.run.status == UpdateRun::APPLIED;
-    let is_rolled_back = journal.run.status == UpdateRun::ROLLED_BACK;
-    if journal.keeps_snapshot {
-        return Ok(Some(journal.clone()));
-    }
-    if !is_applied && !is_rolled_back {
-        // The volumes are unchanged. The retry of a rollback shares its snapshot with `earlier`.
-        if earlier.as_ref().is_none_or(|it| it.run.id != journal.run.id) {
-            retire(cx, store, journal, *is_undo).await;
-        }
-        return Ok(earlier);
-    }
-    let entries = retire(cx, store, journal, !*no_trash).await;
-    let notice = match entries.as_deref() {
-        None => "A copy of the volumes stays on a node that does not respond".to_owned(),
-        Some([_, ..]) if is_applied && !journal.shared.is_empty() => {
-"For 7 days, `stead job upgrade -rollback` restores the images and the job's own volumes".to_owned()
-}
-        Some([_, ..]) if is_applied => {
-            "The previous data is in the trash for 7 days, during which \
-            `stead job upgrade -rollback` undoes the update"
-                .to_owned()
-        }
-        Some(entries) => trashed::notice(entries),
+/// Copies the result of the change, and the location of its snapshot.
+fn conclude(journal: &mut Journal, is_undo: bool, outcome: &Outcome) {
+    let text = outcome.progress.text.clone();
+    let (status, text) = match (outcome.progress.status, is_undo) {
+        (Status::Applied, true) => (UpdateRun::ROLLED_BACK, format!("{}; {text}", journal.failure)),
+        (Status::Failed, true) => (
+            UpdateRun::ROLLED_BACK,
+            format!("{}, but the job is not healthy: {text}", journal.failure),
+        ),
+        (Status::Applied, false) => (UpdateRun::APPLIED, text),
+        (Status::RolledBack, false) => (UpdateRun::ROLLED_BACK, text),
+        (Status::Superseded, _) => (UpdateRun::SUPERSEDED, text),
+        (Status::Held, _) => (UpdateRun::HELD, text),
+        _ => (UpdateRun::FAILED, text),
     };
-    if !notice.is_empty() {
-        journal.run.explanation = format!("{}. {notice}", journal.run.explanation);
+    journal.phase = journal.conclude(status, text);
+    (journal.since, journal.keeps_snapshot) = (now(), outcome.progress.status == Status::Abandoned);
+    if let Some(scope) = outcome.scopes.first().cloned() {
+        journal.nodes = scope.nodes.into_iter().collect();
+        journal.volumes =
+            scope.point.volumes.into_iter().map(|(id, names)| (id.into(), names)).collect();
+        journal.shared = scope.point.shared;
     }
-    if is_rolled_back {
-        return Ok(earlier.filter(|_| !*is_undo));
-    }
-    let mut kept = Journal { keeps_snapshot: entries.is_none(), ..journal.clone() };
-    for (node, names) in &mut kept.volumes {
-        let Some(entries) = &entries else { break };
-        let own = entries.iter().filter(|entry| entry.node_id == node.as_str());
-        *names = own.map(|entry| entry.name.clone()).collect();
-    }
-    Ok(Some(kept).filter(|kept| kept.volumes.values().all(|names| !names.is_empty())))
 }
 
-/// Like [`dispose`], for the copy of the shared volumes.
-async fn dispose_shared(cx: &Updates, store: &Store, update: &mut Update) {
-    let (journal, copy) = (&mut update.journal, &update.shared_copy);
-    if journal.shared.is_empty() {
-        return;
-    }
-    let is_applied = journal.run.status == UpdateRun::APPLIED;
-    // After a rollback it is the only good copy, so `no_trash` does not apply.
-    let keep = if is_applied { !update.no_trash } else { !journal.failure.is_empty() };
-    let entries = retry(store, || copy.retire(cx, store, keep, &journal.failure)).await;
-    if !keep {
-        return;
-    }
-    let notice = match entries.as_deref() {
-        None => "Their copy stays on a node that does not respond".to_owned(),
-        Some([]) => "The trash has no copy of them; see `stead backup restore`".to_owned(),
-        Some(entries) => format!("{}, for all jobs that use it", trashed::notice(entries)),
-    };
-    let state = if is_applied {
-        "A rollback does not restore the volumes that other jobs use"
-    } else {
-        "The shared volumes still have the writes of the new images"
-    };
-    journal.run.explanation = format!("{}. {state}. {notice}", journal.run.explanation);
-}
-
-async fn retire(
-    cx: &Updates,
-    store: &Store,
-    journal: &Journal,
-    keep: bool,
-) -> Option<Vec<TrashEntry>> {
-    retry(store, || snapshot::retire(cx, store, journal, keep)).await
-}
-
-async fn retry<F: Future<Output = NodeApiResult<Vec<TrashEntry>>>>(
-    store: &Store,
-    attempt: impl Fn() -> F,
-) -> Option<Vec<TrashEntry>> {
-    for _ in 0..RETIRE_ATTEMPTS {
-        match attempt().await {
-            Ok(entries) => return Some(entries),
-            Err(error) => tracing::warn!(%error, "failed to free the snapshot of an image update"),
+/// Keeps both digests from being deployed automatically again, and notes the replaced images.
+fn note_deployment(store: &Store, record: &mut Record, journal: &Journal, time: Timestamp) {
+    let changes = &journal.run.changes;
+    for image in changes.iter().flat_map(|change| [&change.from, &change.to]) {
+        if let Some(name) = ImageName::parse(image).filter(|name| !name.digest.is_empty()) {
+            record.add_tried(name.digest);
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    // Without the mark, the next update on that node frees the copy.
-    drop(store.put(snapshot::LEFTOVERS, &true).await);
-    None
+    let before = store.0.state().job_version(&journal.key(), journal.version).cloned();
+    for (subject, change) in before.iter().flat_map(|job| changed(job, changes)) {
+        if subject.name.digest.is_empty() && change.from.contains('@') {
+            let ImageChange { group, task, from: image, .. } = change.clone();
+            record.add_original(time, Pin { group, task, written: subject.image.into(), image });
+        }
+    }
 }
 
 /// Sends the alert for the result. It quotes no error, which could contain a secret.

@@ -1,82 +1,43 @@
-//! Performs the phases of one update. [`Phase`] has their order.
-
-use std::collections::BTreeSet;
+//! Proposes one update as a change, and waits for its result.
 
 use serde::{Deserialize, Serialize};
-use stead_alert::Event;
-use stead_feature::{Store, fail};
+use serde_json::json;
+use stead_change::journal::{self as change, COPY_PREFIX};
+use stead_change::{Changes, Part, Proposal, Step};
+use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, Nanos, project, sleep};
-use stead_operation::feature::jobs::{self, Groups};
-use stead_operation::feature::{Operation, Request, load};
-use stead_operation::phases::Phase as _;
-use stead_operation::{Cause, Lease, LeasedVolume};
+use stead_operation::feature::load;
+use stead_plan::api::{Progress, Status};
+use stead_plan::point::Point;
+use stead_plan::risk::{Consent, Origin};
+use stead_plan::version::Version;
+use stead_project::{Record, draft};
 use stead_server::gate::Gate;
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::ids;
-use stead_sys::tasks::CancellationToken;
-use stead_view::{ImageChange, ImageStatus, UpdateRun};
+use stead_view::{ImageChange, ImageStatus, UpdateRun, short_image};
 
-use super::shared::SharedCopy;
-use super::{check, finish, snapshot};
-use crate::feature::{JOURNAL, Updates, edit_record, node, now, read_record};
-use crate::policy;
-use crate::record::{Journal, Phase, Record};
-use crate::spec::{self, ImageName, Pin};
+use super::{check, compat, finish, retag};
+use crate::feature::{JOURNAL, Updates, now, read_record};
+use crate::record::{Journal, Phase};
+use crate::spec;
 use crate::status::{self, Subject};
 
-/// Longest observation of the previous version, which has worked before.
-const VERIFY_TIME: Nanos = Nanos::from_secs(3);
-const MAX_CAUSE_CHARS: usize = 400;
+/// Time for which a proposal is repeated while its node does not respond.
+const RETRY_TIME: Nanos = Nanos::from_secs(60);
 
-/// The stored form of the update in progress.
+/// The stored request of the update in progress. Its change has the same ID.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Update {
     #[serde(flatten)]
     pub journal: Journal,
-    /// The groups that use the volumes of the snapshot. Empty for all groups.
-    pub groups: BTreeSet<String>,
-    pub locked: Vec<LeasedVolume>,
-    /// Whether it rolls back the finished update in [`Record::kept`].
+    /// Whether it rolls back the finished update in [`crate::record::Record::kept`].
     pub is_undo: bool,
     /// Whether the snapshot or the replaced data is deleted at the end.
     pub no_trash: bool,
-    pub shared_copy: SharedCopy,
-    /// The tag that the operator has chosen, beyond those that the tasks follow.
-    pub chosen_tag: Option<String>,
-}
-
-impl Update {
-    /// Returns whether the updated tasks can write any volume.
-    pub(super) fn has_data(&self) -> bool {
-        !self.journal.volumes.is_empty() || !self.shared_copy.paths.is_empty()
-    }
-
-    /// Records the selected volumes. `earlier` is the update to undo.
-    fn adopt(&mut self, selected: snapshot::Selection, earlier: Option<Journal>) {
-        (self.groups, self.journal.shared) = (selected.groups, selected.shared);
-        self.shared_copy =
-            SharedCopy { update: self.journal.run.id.clone(), paths: selected.shared_paths };
-        if let Some(earlier) = earlier.filter(|it| !it.shared.is_empty()) {
-            // The snapshot lacks these volumes, even if their other users are gone.
-            self.journal.shared.extend(earlier.shared);
-            self.shared_copy.update = earlier.run.id;
-            self.shared_copy.paths.extend(earlier.nodes.into_iter().map(|id| (id, Vec::new())));
-        }
-        for (node, items) in selected.volumes {
-            self.journal
-                .volumes
-                .insert(node, items.iter().map(|it| it.host_path.clone()).collect());
-            let locked =
-                items.into_iter().map(|it| LeasedVolume { namespace: it.namespace, name: it.name });
-            self.locked.extend(locked);
-        }
-    }
-
-    pub(super) fn stopped_groups(&self) -> Groups {
-        Groups { job: self.journal.key(), names: self.groups.clone() }
-    }
+    pub consent: Consent,
 }
 
 /// Returns the journal of an update that applies `statuses`.
@@ -89,13 +50,13 @@ pub(crate) fn journal(job: &Job, statuses: &[ImageStatus]) -> Update {
         started_at: now(),
         ..UpdateRun::default()
     };
-    let observe = changed(job, &run.changes).iter().map(|(it, _)| it.policy.observe).max();
+
     let journal = Journal {
         since: run.started_at,
         run,
         create_index: job.create_index,
         version: job.version,
-        observe: observe.unwrap_or_default(),
+        observe: crate::policy::Policy::default().observe,
         ..Journal::default()
     };
     Update { journal, ..Update::default() }
@@ -153,234 +114,140 @@ pub(crate) async fn start(cx: &Updates, store: &Store, update: &Update) -> NodeA
     stored
 }
 
-/// Continues the journaled update to its end, if there is one.
+/// Continues the stored update to its end, if there is one.
 pub(super) async fn perform(cx: &Updates, store: &Store) -> NodeApiResult<()> {
-    let Some(update) = load(store, JOURNAL).await? else { return Ok(()) };
-    let mut run = Run { cx, update };
-    let cancel = CancellationToken::new();
-    let request = Request { is_new: false, cancel, alert: Event::UpdateFailed };
-    Box::pin(cx.backups.engine.run(store, &mut run, request)).await;
-    finish::record(cx, store, run.update).await?;
+    let Some(update) = load::<Update>(store, JOURNAL).await? else { return Ok(()) };
+    let (run, mut outcome) = (&update.journal.run, change::Journal::default());
+    if change::find(store, &run.id)?.is_none() {
+        outcome.progress = match Box::pin(propose(cx, store, &update)).await {
+            Ok(progress) => progress,
+            Err(error)
+                if error.kind == ErrorKind::Unavailable
+                    && (now().since(run.started_at) < RETRY_TIME
+                        || update.journal.phase != Phase::Pull) =>
+            {
+                return Err(error);
+            }
+            Err(error) => {
+                Progress { status: Status::Refused, text: error.text, ..Progress::default() }
+            }
+        };
+    }
+    if outcome.progress.status == Status::Running {
+        outcome = change::follow(store, &run.id, |_| false).await?;
+    }
+    finish::record(cx, store, update, &outcome).await?;
     store.delete(JOURNAL).await
 }
 
-struct Run<'a> {
-    cx: &'a Updates,
-    update: Update,
-}
-
-impl Operation for Run<'_> {
-    type Phase = Phase;
-
-    fn lease(&self) -> Lease {
-        let Update { journal, locked, shared_copy, .. } = &self.update;
-        let mut lease = Lease::new(Phase::KIND, &journal.run.id);
-        lease.jobs.insert(journal.key());
-        lease.volumes.extend(locked.clone());
-        lease.nodes.extend(journal.volumes.keys().chain(shared_copy.paths.keys()).cloned());
-        lease
+async fn propose(cx: &Updates, store: &Store, update: &Update) -> NodeApiResult<Progress> {
+    let (changes, journal, key) = (Changes::of(cx)?, &update.journal, update.journal.key());
+    let has_begun = journal.phase != Phase::Pull;
+    if stead_operation::Lease::find(&store.0.state(), &journal.run.id).is_none() {
+        Changes::await_idle(store, &key).await;
     }
-
-    fn phase(&self) -> Phase {
-        self.update.journal.phase
-    }
-
-    async fn perform(&mut self, store: &Store) -> NodeApiResult<Option<Phase>> {
-        let (cx, journal) = (self.cx, &self.update.journal);
-        if !matches!(journal.phase, Phase::Pull | Phase::Finish) {
-            cx.backups.engine.mute(&self.lease()).await;
-        }
-        let (key, changes) = (journal.key(), &journal.run.changes);
-        Ok(Some(match journal.phase {
-            Phase::Pull => self.prepare(store).await?,
-            Phase::Stop => self.pause(store, &[]).await.map(|()| Phase::Snapshot)?,
-            Phase::Snapshot => {
-                self.update.shared_copy.take(cx, store).await?;
-                snapshot::take(cx, store, journal).await.map(|()| Phase::Deploy)?
-            }
-            Phase::Deploy => deploy(store, journal).await.map(|()| Phase::Watch)?,
-            Phase::Watch => {
-                Groups::all(&key).await_healthy(cx, store, 0, Some(journal.observe)).await?;
-                // A stop that began before the lease may have ended since.
-                check_verifiable(store, journal)?;
-                self.update.journal.conclude(UpdateRun::APPLIED, "the job runs the new images")
-            }
-            Phase::Halt if journal.volumes.is_empty() => Phase::Revert,
-            // With the previous images, a revert to this version matches the restored data.
-            Phase::Halt => self.pause(store, changes).await.map(|()| Phase::Restore)?,
-            Phase::Restore => {
-                // The journal of an earlier release enters this phase while the job runs.
-                self.pause(store, changes).await?;
-                snapshot::restore(cx, store, journal, self.update.is_undo)
-                    .await
-                    .map(|()| Phase::Revert)?
-            }
-            Phase::Revert => {
-                let reverted = jobs::edit(store, &key, None, |job, _| {
-                    spec::resume(job, i64::MAX);
-                    restore_images(job, changes);
-                });
-                reverted.await.map(|()| Phase::Verify)?
-            }
-            Phase::Verify => {
-                if store.0.state().job(&key).is_some_and(|job| !job.stop) {
-                    let observe = Some(journal.observe.min(VERIFY_TIME));
-                    Groups::all(&key).await_healthy(cx, store, 0, observe).await?;
-                }
-                let text = format!("{}; {}", journal.failure, journal.describe_rollback());
-                self.update.journal.conclude(UpdateRun::ROLLED_BACK, text)
-            }
-            Phase::Finish => return finish::resume(store, &self.update).await.map(|()| None),
-        }))
-    }
-
-    fn enter(&mut self, phase: Phase, cause: Option<Cause>) {
-        let journal = &mut self.update.journal;
-        journal.keeps_snapshot = false;
-        if let Some(cause) = cause {
-            explain(journal, cause.to_string().chars().take(MAX_CAUSE_CHARS).collect());
-        }
-        journal.phase = phase;
-        journal.since = now().max(journal.since.plus(Nanos(1)));
-    }
-
-    async fn save(&self, store: &Store) -> NodeApiResult<()> {
-        store.put(JOURNAL, &self.update).await
-    }
-}
-
-/// Records why the journal's phase did not succeed.
-fn explain(journal: &mut Journal, cause: String) {
-    let (status, text) = match journal.phase {
-        Phase::Deploy | Phase::Watch => {
-            journal.failure = cause;
-            return;
-        }
-        Phase::Pull | Phase::Stop | Phase::Finish => (UpdateRun::FAILED, cause),
-        Phase::Snapshot => {
-            (UpdateRun::FAILED, format!("failed to take a snapshot of the volumes: {cause}"))
-        }
-        Phase::Halt | Phase::Restore | Phase::Revert => {
-            journal.keeps_snapshot = true;
-            let text = format!(
-                "the job is stopped, because it could not be rolled back; retry with `stead job \
-                 upgrade -rollback`, and then run `stead job start`: {cause}"
-            );
-            (UpdateRun::FAILED, text)
-        }
-        Phase::Verify => {
-            let (failure, restored) = (&journal.failure, journal.describe_rollback());
-            let text = format!("{failure}; {restored}, but the job is not healthy: {cause}");
-            (UpdateRun::ROLLED_BACK, text)
-        }
+    let _guard = changes.projects.lock(&key).await;
+    let mut record = Record::read(store, &key)?;
+    let Some(current) =
+        draft::installed(&record)?.filter(|it| has_begun || journal.is_unchanged(&it.job))
+    else {
+        let text = "the job was changed or stopped before the update could start".to_owned();
+        return Ok(Progress { status: Status::Superseded, text, ..Progress::default() });
     };
-    journal.conclude(status, text);
+    let mut proposal = proposal(store, update, current);
+    if has_begun {
+        return compat::take_over(store, update, &proposal).await;
+    }
+    if update.is_undo {
+        let kept = read_record(store, &key)?.kept;
+        let kept = kept.ok_or_else(|| Error::conflict("the update's snapshot has expired"))?;
+        proposal.points.push(Point {
+            operation: format!("{COPY_PREFIX}{}", kept.run.id),
+            volumes: kept.volumes.into_iter().map(|(id, names)| (id.to_string(), names)).collect(),
+            shared: kept.shared,
+            ..Point::default()
+        });
+    } else {
+        check_verifiable(store, journal)?;
+    }
+    Ok(changes.propose(store, Some(&mut record), proposal).await?.progress)
+}
+
+fn proposal(store: &Store, update: &Update, mut before: Version) -> Proposal {
+    let (run, is_undo) = (&update.journal.run, update.is_undo);
+    let mut proposal = Proposal {
+        id: run.id.clone(),
+        origin: Origin::Update,
+        consent: update.consent.clone(),
+        no_trash: update.no_trash,
+        page: "updates".to_owned(),
+        ..Proposal::default()
+    };
+    for (subject, change) in changed(&before.job, &run.changes) {
+        let previous = (!before.job.is_parent()).then_some(&change.from);
+        let images: Vec<_> = previous.into_iter().chain((!is_undo).then_some(&change.to)).collect();
+        for (node, source) in check::sources(&store.0.state(), &before.job, &subject) {
+            let (path, body) = ("client/updates/hold".to_owned(), json!([source, images]));
+            proposal.steps.pull.push(Step { node: node.id.clone(), path, body });
+        }
+    }
+    before.variables.clear();
+    spec::resume(&mut before.job, i64::MAX);
+    let mut after =
+        Version { author: "update".to_owned(), note: describe(update), ..before.clone() };
+    set_images(&mut after.job, &run.changes, is_undo);
+    // A file that cannot follow keeps its tag, and the job's pin overrides that.
+    let followed =
+        after.definition.as_ref().and_then(|it| retag::rewrite(it, &after.job, &run.changes).ok());
+    after.definition = followed.or(after.definition);
+    for change in run.changes.iter().filter(|_| !is_undo) {
+        spec::set_image(&mut before.job, &change.group, &change.task, &change.from);
+        for image in
+            before.images.iter_mut().filter(|it| it.group == change.group && it.task == change.task)
+        {
+            image.reference.clone_from(&change.from);
+        }
+    }
+    let index = before.job.job_modify_index;
+    proposal.parts.push(Part { before: Some(before), after, index, ..Part::default() });
+    proposal
+}
+
+fn describe(update: &Update) -> String {
+    let tag = |image: &str| {
+        short_image(image.rsplit('/').next().unwrap_or(image))
+            .split_once(':')
+            .map(|it| it.1.to_owned())
+            .unwrap_or_default()
+    };
+    let all = update
+        .journal
+        .run
+        .changes
+        .iter()
+        .map(|it| format!("{} {} → {}", it.task, tag(&it.from), tag(&it.to)));
+    format!(
+        "{}{}",
+        if update.is_undo { "Rollback of " } else { "" },
+        all.collect::<Vec<_>>().join(", ")
+    )
+}
+
+pub(super) fn set_images(job: &mut Job, changes: &[ImageChange], is_undo: bool) {
+    for ImageChange { group, task, from, to } in changes {
+        spec::set_image(job, group, task, if is_undo { from } else { to });
+    }
 }
 
 /// Returns the tasks of `job` that have a change.
-fn changed<'a>(job: &'a Job, changes: &'a [ImageChange]) -> Vec<(Subject<'a>, &'a ImageChange)> {
+pub(super) fn changed<'a>(
+    job: &'a Job,
+    changes: &'a [ImageChange],
+) -> Vec<(Subject<'a>, &'a ImageChange)> {
     let with_change = |subject: Subject<'a>| {
         let change =
             changes.iter().find(|it| it.group == subject.group && it.task == subject.task)?;
         Some((subject, change))
     };
     Subject::all(job).into_iter().filter_map(with_change).collect()
-}
-
-impl Run<'_> {
-    /// Has the nodes hold the images, and selects and locks the volumes.
-    async fn prepare(&mut self, store: &Store) -> NodeApiResult<Phase> {
-        let (cx, Update { journal, is_undo, .. }) = (self.cx, &mut self.update);
-        let job = store.0.state().job(&journal.key()).cloned();
-        let Some(job) = job.filter(|job| journal.is_unchanged(job)) else {
-            let text = "the job was changed or stopped before the update could start";
-            return Ok(journal.conclude(UpdateRun::SUPERSEDED, text));
-        };
-        if !*is_undo {
-            check_verifiable(store, journal)?;
-        }
-        let (changes, mut tasks) = (journal.run.changes.clone(), Vec::new());
-        for (subject, change) in changed(&job, &changes) {
-            let sources = check::sources(&store.0.state(), &job, &subject);
-            for (node, source) in sources {
-                if !journal.nodes.contains(&node.id) {
-                    journal.nodes.push(node.id.clone());
-                }
-                let previous = (!job.is_parent()).then(|| change.from.clone());
-                let new = (!*is_undo).then(|| change.to.clone());
-                node::hold(cx, &node, source, previous.into_iter().chain(new).collect()).await?;
-            }
-            if subject.policy.takes_snapshot || *is_undo {
-                tasks.extend(policy::all_snapshot_tasks(&job, &change.group, &change.task));
-            }
-        }
-        let earlier = read_record(store, &journal.key())?.kept.filter(|_| *is_undo);
-        if *is_undo && earlier.is_none() {
-            return Err(fail(ErrorKind::Conflict, "the update's snapshot has expired"));
-        }
-        let mut selected =
-            snapshot::select(cx, store, earlier.as_ref().unwrap_or(journal), &tasks).await?;
-        let groups = Groups { job: journal.key(), names: selected.groups.clone() };
-        if !selected.groups.is_empty() {
-            groups.check_stop(&store.0.state(), "set `stead_auto_update_snapshot = \"false\"`")?;
-        }
-        if let Some(earlier) = &earlier {
-            snapshot::stage(cx, store, journal, earlier, &mut selected).await?;
-        }
-        self.update.adopt(selected, earlier);
-        cx.backups.engine.extend(store, self.lease()).await?;
-        Ok(match (self.update.is_undo, self.update.has_data()) {
-            (true, _) => Phase::Halt,
-            (false, false) => Phase::Deploy,
-            (false, true) => Phase::Stop,
-        })
-    }
-
-    /// Stops the groups that use the volumes, and gives the `reverted` tasks their previous images.
-    async fn pause(&self, store: &Store, reverted: &[ImageChange]) -> NodeApiResult<()> {
-        let groups = self.update.stopped_groups();
-        let paused = jobs::edit(store, &groups.job, None, |job, _| {
-            // A run that started with a count of 0 would do nothing.
-            if !job.is_parent() {
-                spec::pause_groups(job, |name| groups.contains(name));
-            }
-            restore_images(job, reverted);
-        });
-        paused.await?;
-        groups.await_exit(store).await
-    }
-}
-
-/// The record comes first, so that no digest is deployed automatically a second time.
-async fn deploy(store: &Store, journal: &Journal) -> NodeApiResult<()> {
-    let (key, changes, since) = (journal.key(), &journal.run.changes, journal.since);
-    let before = store.0.state().job(&key).cloned();
-    let edit = |record: &mut Record| {
-        for image in changes.iter().flat_map(|change| [&change.from, &change.to]) {
-            if let Some(name) = ImageName::parse(image).filter(|name| !name.digest.is_empty()) {
-                record.add_tried(name.digest);
-            }
-        }
-        for (subject, change) in before.iter().flat_map(|job| changed(job, changes)) {
-            if subject.name.digest.is_empty() && change.from.contains('@') {
-                let ImageChange { group, task, from: image, .. } = change.clone();
-                record
-                    .add_original(since, Pin { group, task, written: subject.image.into(), image });
-            }
-        }
-    };
-    edit_record(store, &key, edit).await?;
-    let deployed = jobs::edit(store, &key, None, |job, _| {
-        spec::resume(job, i64::MAX);
-        for change in changes {
-            spec::set_image(job, &change.group, &change.task, &change.to);
-        }
-    });
-    deployed.await
-}
-
-fn restore_images(job: &mut Job, changes: &[ImageChange]) {
-    for change in changes {
-        spec::set_image(job, &change.group, &change.task, &change.from);
-    }
 }

@@ -13,7 +13,7 @@ use stead_state::{Table, Topic};
 use stead_sys::cluster_clock;
 use stead_view::{ImageStatus, short_image};
 
-use super::{check, run, snapshot, tracking};
+use super::{check, run, tracking};
 use crate::companions::are_companions;
 use crate::feature::node::Urgency;
 use crate::feature::{JOURNAL, RECORDS, Updates, corrected, edit_record, now};
@@ -95,10 +95,7 @@ pub(crate) async fn lead(cx: &Arc<Updates>, store: &Store) {
 async fn pass(cx: &Updates, store: &Store) -> NodeApiResult<Wake> {
     run::perform(cx, store).await?;
     let mut wake = Wake::default();
-    maintain_records(cx, store, &mut wake).await?;
-    if !Box::pin(snapshot::retire_all_leftovers(cx, store)).await {
-        wake.by(now().plus(Nanos::from_secs(300)));
-    }
+    maintain_records(store, &mut wake).await?;
     let jobs: Vec<Arc<Job>> = {
         let state = store.0.state();
         cx.checks().retain(|key, checks| {
@@ -123,12 +120,14 @@ async fn pass(cx: &Updates, store: &Store) -> NodeApiResult<Wake> {
     Ok(wake)
 }
 
-/// Keeps the records in step with their jobs, and deletes expired snapshots and records.
-async fn maintain_records(cx: &Updates, store: &Store, wake: &mut Wake) -> NodeApiResult<()> {
+/// Keeps the records in step with their jobs, and deletes expired records.
+async fn maintain_records(store: &Store, wake: &mut Wake) -> NodeApiResult<()> {
     // A restore pins the images of jobs that no update has given a record.
     let state = store.0.state();
-    let pins =
-        state.jobs().filter(|job| job.parent_id.is_empty()).map(|job| (job.key(), spec::pins(job)));
+    let pins = state
+        .jobs()
+        .filter(|job| job.parent_id.is_empty())
+        .map(|job| (job.key(), own_pins(store, job)));
     let pinned: Vec<_> = pins.filter(|(_, pins)| !pins.is_empty()).collect();
     drop(state);
     for (key, pins) in pinned {
@@ -141,8 +140,10 @@ async fn maintain_records(cx: &Updates, store: &Store, wake: &mut Wake) -> NodeA
         let mut has_expired = false;
         if let Some(kept) = &record.kept {
             let expiry = kept.since.plus(SNAPSHOT_LIFETIME);
-            has_expired = min_age(kept.since) >= SNAPSHOT_LIFETIME
-                && (!kept.keeps_snapshot || snapshot::retire(cx, store, kept, true).await.is_ok());
+            has_expired = min_age(kept.since) >= SNAPSHOT_LIFETIME;
+            if has_expired && kept.keeps_snapshot {
+                store.put(stead_change::LEFTOVERS, &true).await?;
+            }
             wake.by(expiry.max(now.plus(Nanos::from_secs(3600))));
         }
         let is_old = !record.purged_at.is_never() && min_age(record.purged_at) > RECORD_LIFETIME;
@@ -154,7 +155,9 @@ async fn maintain_records(cx: &Updates, store: &Store, wake: &mut Wake) -> NodeA
         let edit = |record: &mut Record| {
             record.kept.take_if(|_| has_expired);
             match &job {
-                Some(job) => (record.pins, record.purged_at) = (spec::pins(job), Timestamp::NEVER),
+                Some(job) => {
+                    (record.pins, record.purged_at) = (own_pins(store, job), Timestamp::NEVER);
+                }
                 None if record.purged_at.is_never() => record.purged_at = now,
                 None => {}
             }
@@ -288,4 +291,13 @@ async fn notify_available(
         edit_record(store, &key, edit).await?;
     }
     Ok(())
+}
+
+/// Returns the pins of a job that has no project's record to keep them.
+pub(super) fn own_pins(store: &Store, job: &Job) -> Vec<spec::Pin> {
+    let mut pins = spec::pins(job);
+    pins.retain(|_| {
+        store.0.state().variable(&stead_model::project::record_key(&job.key())).is_none()
+    });
+    pins
 }

@@ -184,7 +184,8 @@ pub fn note_restored(state_dir: &Path, paths: &[PathBuf]) -> std::io::Result<()>
 pub(crate) fn adopt_copy(journal: &Journal, config: &ClientConfig) {
     let volumes = &config.dynamic_volumes.dir;
     let mut data: Vec<_> = paths::all(journal).filter(|it| !it.starts_with(volumes)).collect();
-    data.extend(config.host_volumes.values().map(|it| it.path.clone()));
+    // A host volume that no task has mounted may be empty.
+    data.extend(config.host_volumes.values().map(|it| it.path.clone()).filter(|it| !it.exists()));
     // Volumes in the data directory were copied with it, and may be empty or deleted.
     data.extend((volumes.parent() != config.state_dir.parent()).then(|| volumes.clone()));
     disks::adopt_copy(journal, &config.state_dir, &data);

@@ -2,7 +2,7 @@
 //!
 //! A poll that finds nothing new writes nothing. Without a repository there is no timer.
 
-mod health;
+mod causes;
 mod jobs;
 pub(super) mod project;
 mod run;
@@ -26,7 +26,7 @@ use stead_sys::error::ErrorKind;
 use stead_view::git::{Deployment, Log};
 
 use super::Git;
-use super::record::{self, Journal, MAX_HISTORY, PREFIX, Record, shorten};
+use super::record::{self, Current, MAX_HISTORY, PREFIX, Record, shorten};
 
 /// Minimum time between two checks of one repository.
 const CHECK_GAP: Duration = Duration::from_secs(1);
@@ -36,6 +36,8 @@ const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 const START_TIMEOUT: Duration = Duration::from_mins(1);
 /// Number of consecutive failed checks that sends an alert.
 const ALERT_FAILURES: u32 = 5;
+const AFTER_RESTORE: &str = "the server was restored to a time before this commit, which may have \
+                             been the reason; hint: to run it, deploy it manually";
 
 pub(super) async fn lead(git: &Git, store: &Store) {
     let (changes, stop) = (store.changes(), git.tasks.stop_token());
@@ -78,7 +80,7 @@ async fn follow(git: &Git, store: &Store, path: String) -> String {
 }
 
 /// Returns whether the owner has stopped a job, or all of its containers.
-pub(super) fn is_stopped(state: &State, key: &JobKey) -> bool {
+fn is_stopped(state: &State, key: &JobKey) -> bool {
     let tasks = || state.allocs_by_job_non_terminal(key).flat_map(|it| it.task_states.values());
     state.job(key).is_none_or(|job| job.stop)
         || (tasks().any(container::is_held_down)
@@ -121,7 +123,7 @@ impl Worker<'_> {
     /// Finishes the current deployment, or else checks the branch and waits for the next check.
     async fn step(&mut self, path: &str) -> NodeApiResult<()> {
         let mut record = record::read(self.store, path)?;
-        if record.journal.is_some() {
+        if record.current.is_some() {
             return Box::pin(run::drive(self.git, self.store, record)).await;
         }
         let mut awaits_start = false;
@@ -131,7 +133,7 @@ impl Worker<'_> {
             awaits_start = matches!(finding, Finding::Stopped);
             record = Box::pin(self.conclude(&record, checked, finding)).await?;
         }
-        if record.journal.is_some() {
+        if record.current.is_some() {
             return Ok(());
         }
         tokio::time::sleep(CHECK_GAP).await;
@@ -218,6 +220,17 @@ impl Worker<'_> {
         if matches!(finding, Finding::Head(_)) {
             self.store.put(&before.log_path(number), &Log::default()).await?;
         }
+        let restored_at = stead_project::points::restored_at(self.store);
+        let is_automatic = before.request.as_ref().is_none_or(|it| it.user.is_none());
+        let is_held = is_automatic
+            && restored_at != before.restored_at
+            && matches!(finding, Finding::Head(_));
+        if is_held {
+            let title = format!("The newest commit of {} is held", before.name);
+            let alert =
+                Alert::new(Event::DeploymentFailed, &before.alert_subject(), &title, AFTER_RESTORE);
+            self.git.alerts.notify(alert, &restored_at.to_string()).await;
+        }
         let change = |record: &mut Record| {
             let user = |it: &Record| it.request.clone().and_then(|it| Some((it.user?, it.commit)));
             if (&record.remote, &record.grant, record.is_paused, user(record))
@@ -229,6 +242,9 @@ impl Worker<'_> {
             record.request = (record.request != before.request).then(record::Request::default);
             (record.remote, record.problem) = (checked.remote, problem);
             record.is_paused |= is_suspended;
+            if record.problem.is_empty() {
+                record.restored_at = restored_at;
+            }
             let Finding::Head(head) = finding else { return };
             let automatic = if before.request.is_some() { "webhook" } else { "poll" };
             let request = before.request.clone().unwrap_or_default();
@@ -236,13 +252,15 @@ impl Worker<'_> {
                 number,
                 commit: request.commit.clone().unwrap_or_else(|| head.clone()),
                 trigger: request.user.clone().unwrap_or_else(|| automatic.to_owned()),
-                status: Deployment::DEPLOYING.to_owned(),
+                status: if is_held { Deployment::HELD } else { Deployment::DEPLOYING }.to_owned(),
+                message: if is_held { AFTER_RESTORE } else { "" }.to_owned(),
                 start_time: now(),
                 ..Deployment::default()
             };
             record.history.insert(0, deployment);
             record.history.truncate(MAX_HISTORY);
-            (record.seen, record.journal) = (head, Some(Journal { request, ..Journal::default() }));
+            (record.seen, record.current) =
+                (head, (!is_held).then(|| Current { request, ..Current::default() }));
         };
         record::update(self.git, before, change).await
     }

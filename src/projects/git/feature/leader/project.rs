@@ -1,4 +1,4 @@
-//! Deploys a Compose project through the project routes. Its values and domains stay as they are.
+//! Proposes the Compose project of a commit. Its values and domains stay as they are.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use stead_api_client::v1;
+use stead_change::Part;
 use stead_compose::record::{Definition, Edit, Effect, Problem, Settings, Source, View};
 use stead_compose::{Loaded, Project, calls, deploy};
 use stead_feature::fail;
@@ -13,13 +14,14 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::Items;
 use stead_model::acl::Secret;
 use stead_model::project::{GIT_DATA_SUFFIX, GIT_FILES_SUFFIX};
+use stead_plan::api::Started;
 use stead_project::CallerApi;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::cpu_bound;
 
+use super::is_stopped;
 use super::run::Run;
 use super::transfer::{Target, has_volume};
-use super::{health, is_stopped};
 use crate::feature::node::{Action, Call};
 use crate::feature::{invalid, record};
 use crate::fetch::Checkout;
@@ -40,16 +42,15 @@ pub(super) async fn apply(
     run: &mut Run<'_>,
     checkout: &Checkout,
     path: &Path,
-) -> NodeApiResult<()> {
+) -> NodeApiResult<Started> {
     let (key, name) = (run.record.project_key(), run.record.name.clone());
-    run.await_leases(std::slice::from_ref(&key)).await;
-    health::await_start(run).await;
+    run.await_idle(&key).await;
     let view = run.api()?.project(&name, &["reveal"]).await?;
     if let Some(view) = &view {
         check_source(view, None)?;
-    } else if run.record.has_created_project && run.journal.request.user.is_none() {
+    } else if run.record.has_created_project && run.current.request.user.is_none() {
         return Err(invalid("the project was deleted"));
-    } else if run.journal.jobs.is_empty() && !is_stopped(&run.store.0.state(), &key) {
+    } else if !is_stopped(&run.store.0.state(), &key) {
         return Err(invalid(format!("a job named `{name}` exists; hint: choose another name")));
     }
     let (version, current) =
@@ -73,30 +74,34 @@ pub(super) async fn apply(
     };
     let node = Some(target.0.id.to_string());
     let settings = Settings { compose_files, node, ..current.settings.clone() };
-    let note = format!("{} {}", run.commit(), run.deployment.subject);
+    let note = format!("commit {} {}", run.commit(), run.deployment.subject);
     let edit = replacement(&current, source, Items(files), settings);
-    let edit = Edit { expected_version: Some(version), dotenv, domains, note, ..edit };
-
-    let _turn = run.exclude(std::slice::from_ref(&key)).await;
+    let edit = Edit {
+        expected_version: Some(version),
+        dotenv,
+        domains,
+        note,
+        suspended: run.current.suspended.clone(),
+        ..edit
+    };
+    run.await_idle(&key).await;
     let latest = run.api()?.project(&name, &[]).await?.map_or(0, |it| it.summary.version.number);
     if latest != version || locate(run, &loaded).await?.0.id != target.0.id {
         return Err(fail(ErrorKind::Unavailable, "the project was changed meanwhile"));
     }
-    check_running(run, version)?;
+    // That route also checks the grantor's access to the project and its values.
     plan(run, &edit).await?;
-    run.journal.project_version.get_or_insert(version);
-    run.journal.nodes.extend(layout.working.as_ref().map(|_| target.0.id.to_string()));
-    run.protect(std::slice::from_ref(&name)).await?;
+    let (session, mut proposal) = (run.session(key)?, run.proposal());
+    let (_guard, mut record) = session.open_for(&edit).await?;
+    check_running(run, version).await?;
+    let draft = Box::pin(session.draft(&record, &edit)).await?;
+    let mut part = Part::new(&record, draft.version, draft.index)?;
     if let Some(tree) = &layout.working {
-        target.merge(run, Some(tree)).await?;
+        part.restarted = target.plan_merge(run, tree, &mut proposal.steps).await?;
     }
-    check_running(run, version)?;
-    let edit = Edit { suspended: run.journal.suspended.clone(), ..edit };
-    run.api()?.send(calls::edit_project(&name).body(&edit)).await?;
-    let created = record::update(run.git, &run.record, |it| {
-        (it.has_created_project, it.values, it.domains) = (true, Secret::default(), Vec::new());
-    });
-    created.await.map(drop)
+    proposal.parts.push(part);
+    run.current.is_project = true;
+    run.propose(Some(&mut record), proposal).await
 }
 
 /// Returns the values of a new project: those that it inherits from a deleted one, and the given ones.
@@ -105,7 +110,7 @@ async fn first_values(run: &Run<'_>) -> NodeApiResult<Items> {
     let mut values = stead_project::inherited_values(&deleted)?;
     if !values.0.is_empty() {
         // Another user may have chosen them, and no plan has checked them with these files.
-        if !run.journal.request.is_grantor && !run.journal.request.is_management {
+        if !run.current.request.is_grantor && !run.current.request.is_management {
             return Err(invalid(
                 "the project would get the values of a deleted one; hint: to confirm that, save \
                  the repository's settings",
@@ -120,11 +125,11 @@ async fn first_values(run: &Run<'_>) -> NodeApiResult<Items> {
     Ok(values)
 }
 
-/// Fails if the owner has stopped the project, which a save would start.
-fn check_running(run: &Run<'_>, version: u64) -> NodeApiResult<()> {
-    if version > 0 && run.store.0.state().job(&run.record.project_key()).is_none_or(|job| job.stop)
-    {
-        return Err(fail(ErrorKind::Unavailable, "the project was stopped meanwhile"));
+/// Fails if the owner has stopped the project, which a save would start. Its start repeats the commit.
+async fn check_running(run: &Run<'_>, version: u64) -> NodeApiResult<()> {
+    if version > 0 && is_stopped(&run.store.0.state(), &run.record.project_key()) {
+        record::update(run.git, &run.record, |it| it.seen.clear()).await?;
+        return Err(invalid("the project was stopped meanwhile; hint: start it"));
     }
     Ok(())
 }
@@ -196,7 +201,7 @@ async fn provide(
 ) -> NodeApiResult<Layout> {
     let previous = current.files.0.get(OVERRIDE_FILE).map_or("", String::as_str);
     if let Some(mount) =
-        layout::moved_to_host(project, previous).filter(|_| !run.journal.request.is_management)
+        layout::moved_to_host(project, previous).filter(|_| !run.current.request.is_management)
     {
         return Err(invalid(format!(
             "{}: {} would change from the repository to a path of the host, and its data would not \
@@ -226,9 +231,7 @@ async fn provide(
     let prefix = format!("localhost/{}-{owner:.16}/", layout::alphanumeric(&project.name));
     let tag = format!("{}-{}", run.commit(), run.deployment.start_time);
     let mut builds = layout.builds(checkout, project, &prefix, &tag).map_err(invalid)?;
-    if run.journal.jobs.is_empty() {
-        prune(run, target, prefix, previous).await?;
-    }
+    prune(run, target, prefix, previous).await?;
     for service in &project.services {
         let is_local = service.pull_policy.as_ref().is_some_and(|it| it.as_str() == "never");
         if !is_local && !layout.is_built(&service.name) {
@@ -241,7 +244,7 @@ async fn provide(
     }
     if !builds.targets.is_empty() {
         Box::pin(target.build(run, builds.clone())).await?;
-        if let Some(id) = run.journal.request.build_on.clone() {
+        if let Some(id) = run.current.request.build_on.clone() {
             // A move accepts only a build that is newer than the running one.
             for build in &mut builds.targets {
                 build.switches.insert(stead_builder::Switch::NoCache);
@@ -249,20 +252,25 @@ async fn provide(
             Box::pin(Target::find(run, &id)?.build(run, builds)).await?;
         }
     }
-    run.await_leases(&[run.record.project_key()]).await;
+    run.await_idle(&run.record.project_key()).await;
     target.store(run, GIT_FILES_SUFFIX, &checkout.root, layout.fixed.values().collect()).await?;
     target.store(run, GIT_DATA_SUFFIX, &checkout.root, layout.working.iter().collect()).await?;
     Ok(layout)
 }
 
-/// Removes the trees and the images that neither the record, the job nor a live allocation names.
+/// Removes the trees and the images that neither the job, a live allocation nor an undo needs.
 async fn prune(run: &Run<'_>, target: &Target, prefix: String, current: &str) -> NodeApiResult<()> {
+    let (record, mut earlier) =
+        (stead_project::Record::read(run.store, &run.record.project_key())?, Vec::new());
+    for entry in record.retained()? {
+        earlier.extend(record.definition(entry)?.files.0.remove(OVERRIDE_FILE));
+    }
     let used = {
         let (state, key) = (run.store.0.state(), run.record.project_key());
         let live = state.allocs_by_job(&key).filter(|it| !it.is_client_terminal());
         let groups = state.job(&key).into_iter().flat_map(|job| job.task_groups.iter());
         let tasks = groups.chain(live.filter_map(|it| it.group())).flat_map(|group| &group.tasks);
-        json!([current, tasks.map(|task| &task.config).collect::<Vec<_>>()]).to_string()
+        json!([current, earlier, tasks.map(|task| &task.config).collect::<Vec<_>>()]).to_string()
     };
     for suffix in [GIT_FILES_SUFFIX, GIT_DATA_SUFFIX] {
         if has_volume(run, &target.0, suffix) {
@@ -295,72 +303,4 @@ fn describe(Problem { file, line, message, hint, .. }: &Problem) -> String {
         "{location}{message}{}",
         hint.as_ref().map(|it| format!("; hint: {it}")).unwrap_or_default()
     )
-}
-
-/// Returns the commit of a version of the project, or of its current one.
-fn commit_of(run: &Run<'_>, version: Option<u64>) -> NodeApiResult<Option<String>> {
-    let record = stead_project::Record::read(run.store, &run.record.project_key())?;
-    let entry = version.map_or_else(|| record.current(), |number| record.entry(number).ok());
-    let source = entry.map(|it| record.definition(it)).transpose()?.map(|it| it.source);
-    Ok(if let Some(Source::Git { commit, .. }) = source { Some(commit) } else { None })
-}
-
-/// Returns whether the project has another commit than the deployment, as after a restore.
-pub(super) fn is_replaced(run: &Run<'_>) -> NodeApiResult<bool> {
-    Ok(run.journal.project_version.is_some()
-        && commit_of(run, None)?.is_some_and(|it| it != run.deployment.commit))
-}
-
-/// Restores the files of the previous commit. Values and domains that were set meanwhile stay.
-pub(super) async fn roll_back(run: &mut Run<'_>) -> NodeApiResult<&'static str> {
-    let (key, name) = (run.record.project_key(), run.record.name.clone());
-    let Some(version) = run.journal.project_version.filter(|it| *it > 0) else {
-        return Ok("There is no previous commit to run");
-    };
-    // A backup can take hours, and the service is down, so only leases delay a rollback.
-    run.await_leases(std::slice::from_ref(&key)).await;
-    health::await_start(run).await;
-    if run.store.0.state().job(&key).is_none() {
-        return Ok("The project was deleted");
-    }
-    if is_replaced(run)? && commit_of(run, None)? != commit_of(run, Some(version))? {
-        return Ok("The restored commit stays");
-    }
-    run.log("Rolling back to the previous commit").await;
-    let since = run.store.0.state().index();
-    let mut undone = Ok(());
-    for id in run.journal.nodes.clone() {
-        undone = undone.and(Target::find(run, &id)?.after_move(run).merge(run, None).await);
-    }
-    check_running(run, version)?;
-    if let Err(error) = Box::pin(restore_record(run, version)).await {
-        if error.kind == ErrorKind::Unavailable {
-            return Err(error);
-        }
-        // The previous job was running, so it needs no permission of the grantor.
-        run.log(&format!("Reverting the job, because the project was not saved: {error}")).await;
-        let previous = run.journal.jobs.get(&name).copied().flatten();
-        let previous = previous
-            .filter(|it| run.store.0.state().job_version(&key, *it).is_some())
-            .ok_or(error)?;
-        stead_operation::feature::jobs::edit(run.store, &key, Some(previous), |_, _| ()).await?;
-    }
-    undone?;
-    health::await_healthy(run.git, run.store, &key, since).await?;
-    Ok("The previous commit is running")
-}
-
-async fn restore_record(run: &Run<'_>, version: u64) -> NodeApiResult<()> {
-    let (api, name, version) = (run.api()?, &run.record.name, version.to_string());
-    let current = api.send(calls::project(name)).await?;
-    let previous =
-        api.send(calls::project(name).with("version", &version).with("reveal", "true")).await?;
-    let Definition { source, files, settings, .. } = previous.definition;
-    let note = format!("Rollback of {}", run.commit());
-    let edit = Edit {
-        note,
-        suspended: run.journal.suspended.clone(),
-        ..replacement(&current.definition, source, files, settings)
-    };
-    api.send(calls::edit_project(name).body(&edit)).await.map(drop)
 }

@@ -1,34 +1,35 @@
-//! Runs one deployment to its end.
+//! Prepares one commit, proposes it as a change, and logs the result.
 //!
-//! ```text
-//! Apply: fetch, validate, build, pull, upload │ journal │ change ──▶ Verify ──▶ deployed
-//!              └──▶ failed                                  └───────────┴──▶ RollBack ──▶ failed
-//! ```
-//!
-//! Each phase can be repeated, so a new leader starts the journaled one again.
+//! The preparation fetches, validates, builds, pulls and uploads. It changes nothing that runs, so a
+//! new leader repeats it.
 
 use std::time::Duration;
 
 use stead_alert::{Alert, Event};
+use stead_change::journal::{self, Journal};
+use stead_change::{Changes, Proposal};
 use stead_feature::{Store, fail, now};
 use stead_http::audit;
-use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_http::node_api::NodeApiResult;
 use stead_model::JobKey;
-use stead_operation::Lease;
+use stead_model::acl::Secret;
+use stead_operation::feature::jobs::is_up;
+use stead_plan::api::{Started, Status};
+use stead_plan::risk::{Consent, Origin, Risk};
 use stead_project::UserApi;
+use stead_project::draft::Session;
 use stead_sys::backoff::Backoff;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::cpu_bound;
 use stead_view::git::{Deployment, Log, short_commit};
-use tokio::sync::MutexGuard;
 
-use super::{health, jobs, project};
-use crate::feature::record::{self, Journal, Phase, Record, shorten};
+use super::{causes, jobs, project};
+use crate::feature::record::{self, Current, Record, shorten};
 use crate::feature::{Git, invalid};
 use crate::source::{self, Source};
 
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
-/// Starts of a phase, after transient errors and crashes. A rollback is retried without a limit.
+/// Starts of a preparation, after transient errors and crashes.
 const MAX_ATTEMPTS: u32 = 8;
 const MAX_MESSAGE_BYTES: usize = 500;
 const MAX_LINE_BYTES: usize = 1000;
@@ -41,7 +42,7 @@ pub(super) struct Run<'a> {
     pub store: &'a Store,
     /// The settings at the start. Its grant authorizes exactly these.
     pub record: Record,
-    pub journal: Journal,
+    pub current: Current,
     pub deployment: Deployment,
     log: Log,
     /// The second in which the log was last stored.
@@ -51,13 +52,20 @@ pub(super) struct Run<'a> {
 pub(super) async fn drive(git: &Git, store: &Store, record: Record) -> NodeApiResult<()> {
     let deployment = record.history.first().cloned().unwrap_or_default();
     let log = store.get(&record.log_path(deployment.number))?.unwrap_or_default();
-    let journal = record.journal.clone().unwrap_or_default();
-    let mut run = Run { git, store, record, journal, deployment, log, flushed: 0 };
+    let current = record.current.clone().unwrap_or_default();
+    let mut run = Run { git, store, record, current, deployment, log, flushed: 0 };
+    if run.current.phase == "RollBack" && !run.record.deployed.is_empty() {
+        run.deployment.commit.clone_from(&run.record.deployed);
+        (run.current.request.commit, run.current.request.consent) =
+            (Some(run.record.deployed.clone()), Consent::All);
+        run.current.attempts = 0;
+    }
     while run.deployment.status == Deployment::DEPLOYING {
-        run.journal.attempts = run.journal.attempts.saturating_add(1);
-        run.save().await?;
-        let result = Box::pin(run.perform()).await;
-        run.advance(result).await;
+        if journal::find(store, &run.current.change)?.is_some() {
+            Box::pin(run.follow()).await?;
+        } else {
+            Box::pin(run.start()).await?;
+        }
     }
     run.report().await;
     run.save().await
@@ -72,74 +80,141 @@ impl<'a> Run<'a> {
         short_commit(&self.deployment.commit).to_owned()
     }
 
-    /// Performs the current phase. The text describes the state after a rollback.
-    async fn perform(&mut self) -> NodeApiResult<&'static str> {
-        match self.journal.phase {
-            Phase::RollBack if self.journal.project_version.is_some() => {
-                Box::pin(project::roll_back(self)).await
-            }
-            Phase::RollBack => Box::pin(jobs::roll_back(self)).await,
-            Phase::Apply if self.journal.attempts > MAX_ATTEMPTS => {
-                Err(invalid("the deployment was interrupted too often"))
-            }
-            Phase::Apply => Box::pin(self.apply()).await.map(|()| ""),
-            Phase::Verify => Box::pin(health::verify(self)).await.map(|()| ""),
+    pub(super) fn session(&self, key: JobKey) -> NodeApiResult<Session> {
+        Session::granted(&Changes::of(self.git)?.projects, key, self.api()?.caller)
+    }
+
+    /// Returns a proposal without parts.
+    pub(super) fn proposal(&self) -> Proposal {
+        Proposal {
+            id: self.current.change.clone(),
+            origin: Origin::Commit,
+            consent: self.current.request.consent.clone(),
+            is_new_source: self.record.holds_risks,
+            page: format!("git/{}@{}", self.record.name, self.record.namespace),
+            ..Proposal::default()
         }
     }
 
-    async fn advance(&mut self, result: NodeApiResult<&'static str>) {
-        let (phase, attempts) = (self.journal.phase, self.journal.attempts);
-        let is_retried = |it: &NodeApiError| {
-            matches!(it.kind, ErrorKind::Unavailable | ErrorKind::Busy)
-                && (attempts < MAX_ATTEMPTS || phase == Phase::RollBack)
+    pub(super) async fn propose(
+        &self,
+        record: Option<&mut stead_project::Record>,
+        proposal: Proposal,
+    ) -> NodeApiResult<Started> {
+        self.save().await?;
+        Box::pin(Changes::of(self.git)?.propose(self.store, record, proposal)).await
+    }
+
+    /// Makes one attempt to start the change.
+    async fn start(&mut self) -> NodeApiResult<()> {
+        let attempts = self.current.attempts.saturating_add(1);
+        (self.current.attempts, self.current.change) = (attempts, stead_sys::ids::uuid());
+        self.save().await?;
+        let result = if attempts > MAX_ATTEMPTS {
+            Err(invalid("the deployment was interrupted too often"))
+        } else {
+            Box::pin(self.apply()).await
         };
-        match (phase, result) {
-            (_, Err(error)) if is_retried(&error) => {
-                if attempts <= MAX_ATTEMPTS {
-                    self.log(&format!("Retrying: {error}")).await;
-                }
-                if attempts == MAX_ATTEMPTS {
-                    self.alert("cannot be rolled back yet", &error.text).await;
-                }
-                tokio::time::sleep(RETRY.delay(attempts.saturating_sub(1))).await;
+        match result {
+            Ok(Started { plan, progress }) if progress.status == Status::Held => {
+                record::update(self.git, &self.record, |it| {
+                    it.held = plan.risks.iter().map(Risk::id).collect();
+                })
+                .await?;
+                self.log("Nothing was changed, because the commit needs a confirmation").await;
+                self.deployment.message = shorten(&progress.text, 3 * MAX_MESSAGE_BYTES);
+                Deployment::HELD.clone_into(&mut self.deployment.status);
             }
-            (Phase::Apply, Ok(_)) => {
-                (self.journal.phase, self.journal.attempts) = (Phase::Verify, 0);
+            Ok(Started { progress, .. }) if progress.status == Status::Applied => {
+                self.succeed().await;
             }
-            (Phase::Verify, Ok(_)) => {
-                self.log(&format!("Deployed {}", self.commit())).await;
-                Deployment::DEPLOYED.clone_into(&mut self.deployment.status);
+            Ok(_) => {}
+            Err(error)
+                if matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Busy)
+                    && attempts < MAX_ATTEMPTS =>
+            {
+                self.log(&format!("Retrying: {error}")).await;
+                tokio::time::sleep(RETRY.delay(attempts - 1)).await;
             }
-            (Phase::Apply | Phase::Verify, Err(error)) => {
-                self.log(&format!("Error: {error}")).await;
-                self.deployment.message = shorten(&error.text, MAX_MESSAGE_BYTES);
-                (self.journal.phase, self.journal.attempts) = (Phase::RollBack, 0);
-                if self.journal.jobs.is_empty() {
-                    self.fail("Nothing was changed").await;
-                }
-            }
-            (Phase::RollBack, Ok(state)) => self.fail(state).await,
-            (Phase::RollBack, Err(error)) => {
-                self.fail(&format!("The rollback failed too: {error}")).await;
-            }
+            Err(error) => self.fail(&error.text, "Nothing was changed").await,
         }
+        Ok(())
     }
 
-    async fn fail(&mut self, state: &str) {
-        self.log(state).await;
-        self.deployment.message = format!("{}\n{}", self.deployment.message, shorten(state, 150));
+    /// Logs the phases of the change, and its result.
+    async fn follow(&mut self) -> NodeApiResult<()> {
+        let (store, id, mut shown) = (self.store, self.current.change.clone(), String::new());
+        let change = loop {
+            let change = journal::follow(store, &id, |it| it.progress.text != shown).await?;
+            if self.current.is_project && self.record.has_project(store)? {
+                let created = |it: &mut Record| {
+                    (it.has_created_project, it.values, it.domains) =
+                        (true, Secret::default(), Vec::new());
+                };
+                record::update(self.git, &self.record, created).await?;
+            }
+            if change.progress.status != Status::Running {
+                break change;
+            }
+            shown = change.progress.text;
+            self.log(&format!("==> {shown}")).await;
+        };
+        let state = match change.progress.status {
+            Status::Applied => {
+                self.succeed().await;
+                return Ok(());
+            }
+            Status::Superseded if change.begun_at.is_none() => {
+                self.current.change.clear();
+                return Ok(());
+            }
+            Status::Running | Status::Held | Status::Refused => "Nothing was changed",
+            Status::Superseded => "The later change stays",
+            Status::Failed => "There is no previous commit to run",
+            Status::Abandoned => "The rollback failed too",
+            Status::RolledBack => self.note_rollback(&change).await?,
+        };
+        causes::log(self, &change).await;
+        self.fail(&change.progress.text, state).await;
+        Ok(())
+    }
+
+    /// Records the jobs that a rollback has stopped, and describes the state after it.
+    async fn note_rollback(&self, change: &Journal) -> NodeApiResult<&'static str> {
+        let state = self.store.0.state();
+        let (stopped, running): (Vec<_>, Vec<_>) =
+            change.scopes.iter().filter_map(|it| state.job(&it.key())).partition(|job| job.stop);
+        let halted: Vec<_> =
+            stopped.iter().map(|job| (job.id.clone(), job.job_modify_index)).collect();
+        record::update(self.git, &self.record, |it| it.halted.extend(halted)).await?;
+        Ok(match (running.is_empty(), running.iter().all(|job| is_up(&state, &job.key()))) {
+            (true, _) => "The changed jobs are stopped",
+            (false, false) => "The previous commit is back, but is not healthy",
+            (false, true) if self.current.is_project => "The previous commit is running",
+            (false, true) => "The previous versions are running",
+        })
+    }
+
+    async fn succeed(&mut self) {
+        self.log(&format!("Deployed {}", self.commit())).await;
+        Deployment::DEPLOYED.clone_into(&mut self.deployment.status);
+    }
+
+    async fn fail(&mut self, cause: &str, state: &str) {
+        self.log(&format!("Error: {cause}\n{state}")).await;
+        self.deployment.message = format!("{}\n{state}", shorten(cause, MAX_MESSAGE_BYTES));
         Deployment::FAILED.clone_into(&mut self.deployment.status);
     }
 
-    async fn apply(&mut self) -> NodeApiResult<()> {
+    async fn apply(&mut self) -> NodeApiResult<Started> {
         let git = self.git;
         let _permit = git.checkouts.acquire().await;
         self.log(&format!("Fetching {}", self.record.remote.url)).await;
-        // Until something is changed, a newer head replaces the commit, as after a force push.
-        let is_fixed = self.journal.request.commit.is_some() || !self.journal.jobs.is_empty();
+        // A newer head replaces the commit, as after a force push.
+        let is_fixed = self.current.request.commit.is_some();
         let wanted = is_fixed.then_some(self.deployment.commit.as_str());
         let kind =
-            if self.journal.attempts < 3 { ErrorKind::Unavailable } else { ErrorKind::Invalid };
+            if self.current.attempts < 3 { ErrorKind::Unavailable } else { ErrorKind::Invalid };
         let checkout = self.record.remote.fetch(git, wanted).await.map_err(|it| fail(kind, it))?;
         self.deployment.commit.clone_from(&checkout.commit.id);
         self.deployment.author = shorten(&checkout.commit.author, 60);
@@ -160,62 +235,25 @@ impl<'a> Run<'a> {
         result.map_err(|it| fail(it.kind, it.text.replace(&*checkout.root.to_string_lossy(), ".")))
     }
 
-    /// Waits for backups and for operations on data, and delays new ones until the guard is dropped.
-    pub(super) async fn exclude(&mut self, jobs: &[JobKey]) -> MutexGuard<'a, ()> {
-        let (git, store) = (self.git, self.store);
-        loop {
-            self.await_leases(jobs).await;
-            let mut turn = Box::pin(git.engine.exclude(store));
-            let turn = if let Ok(turn) = tokio::time::timeout(RETRY.first(), &mut turn).await {
-                turn
-            } else {
-                self.log("Waiting for a backup or another operation on data").await;
-                turn.await
-            };
-            if jobs.iter().all(|key| Lease::of_job(&store.0.state(), key).is_none()) {
-                return turn;
-            }
+    pub(super) async fn await_idle(&mut self, key: &JobKey) {
+        if !Changes::is_idle(self.store, key) {
+            self.log("Waiting for a restore, a move or another change").await;
+            Changes::await_idle(self.store, key).await;
         }
-    }
-
-    pub(super) async fn await_leases(&mut self, jobs: &[JobKey]) {
-        let is_free = |state: &stead_state::State| {
-            jobs.iter().all(|key| Lease::of_job(state, key).is_none()).then_some(())
-        };
-        if is_free(&self.store.0.state()).is_none() {
-            self.log("Waiting for a restore, an image update or a move").await;
-            self.store
-                .wait_for(&[stead_state::records::RECORD_TOPIC], Duration::MAX, is_free)
-                .await;
-        }
-    }
-
-    /// Journals the versions of jobs before their first change.
-    pub(super) async fn protect(&mut self, ids: &[String]) -> NodeApiResult<()> {
-        let state = self.store.0.state();
-        if self.journal.jobs.is_empty() {
-            self.journal.since = state.index();
-        }
-        for id in ids {
-            let job = state.job(&self.record.job_key(id)).filter(|job| !job.stop);
-            let version = job.map(|job| job.version);
-            self.journal.jobs.entry(id.clone()).or_insert(version);
-        }
-        self.save().await
     }
 
     pub(super) async fn save(&self) -> NodeApiResult<()> {
-        let (deployment, journal) = (self.deployment.clone(), self.journal.clone());
+        let (deployment, current) = (self.deployment.clone(), self.current.clone());
         let change = |record: &mut Record| {
-            if journal.request.commit.is_none() && !record.seen.is_empty() {
+            if current.request.commit.is_none() && !record.seen.is_empty() {
                 record.seen.clone_from(&deployment.commit);
             }
             if deployment.status == Deployment::DEPLOYED {
                 record.deployed.clone_from(&deployment.commit);
-                record.has_created_project = journal.project_version.is_some();
-                record.digests.clone_from(&journal.digests);
+                record.has_created_project = current.is_project;
+                record.digests.clone_from(&current.digests);
             }
-            record.journal = (deployment.status == Deployment::DEPLOYING).then_some(journal);
+            record.current = (deployment.status == Deployment::DEPLOYING).then_some(current);
             if let Some(first) = record.history.first_mut() {
                 *first = deployment;
             }
@@ -228,25 +266,26 @@ impl<'a> Run<'a> {
         let mut event = audit::Event::new(self.record.grantor.as_str(), action.as_str());
         if self.deployment.status == Deployment::FAILED {
             // The cause can quote a value, so only the log has it.
-            self.alert("failed", self.deployment.message.lines().last().unwrap_or_default()).await;
+            let state = self.deployment.message.lines().last().unwrap_or_default();
+            let (Record { name, id, .. }, number) = (&self.record, self.deployment.number);
+            let title = format!("Commit {} of {name} failed", self.commit());
+            let detail = format!("{state}.\nThe cause is in `stead git logs {name} {number}`.");
+            let subject = format!("{} deployment {number}", self.record.alert_subject());
+            self.git
+                .alerts
+                .notify(Alert::new(Event::DeploymentFailed, &subject, &title, &detail), id)
+                .await;
+        }
+        if self.deployment.status != Deployment::DEPLOYED {
             event = event.failed();
         }
         self.git.audit(event);
     }
 
-    async fn alert(&self, outcome: &str, state: &str) {
-        let (Record { name, id, .. }, number) = (&self.record, self.deployment.number);
-        let title = format!("Commit {} of {name} {outcome}", self.commit());
-        let detail = format!("{state}.\nThe cause is in `stead git logs {name} {number}`.");
-        let subject = format!("{} deployment {number}", self.record.alert_subject());
-        let alert = Alert::new(Event::DeploymentFailed, &subject, &title, &detail);
-        self.git.alerts.notify(alert, &format!("{id} {outcome}")).await;
-    }
-
     /// Logs a warning, which the list of deployments also shows.
     pub(super) async fn warn(&mut self, text: &str) {
         self.log(&format!("Warning: {text}")).await;
-        if self.journal.phase != Phase::RollBack && !self.deployment.message.contains(text) {
+        if !self.deployment.message.contains(text) {
             let all = format!("{}\n{text}", self.deployment.message);
             self.deployment.message = shorten(all.trim(), MAX_MESSAGE_BYTES);
         }

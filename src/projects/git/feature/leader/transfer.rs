@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use stead_api_client::{Ignored, v1};
 use stead_builder::{Event, Request, upload};
+use stead_change::{Step, Steps};
 use stead_feature::calls::{json_body, read_json};
 use stead_feature::fail;
 use stead_http::Body;
@@ -19,7 +20,6 @@ use stead_model::bind_mount::items;
 use stead_model::host_volume::{NAMED_PLUGIN, named_key};
 use stead_model::project::GIT_DATA_SUFFIX;
 use stead_model::{Node, TaskGroup};
-use stead_operation::feature::jobs::{self, Groups};
 use stead_sys::error::ErrorKind;
 use stead_sys::fs::anonymous_file;
 use stead_sys::tasks::cpu_bound;
@@ -49,13 +49,6 @@ impl Target {
     pub(super) fn find(run: &Run<'_>, id: &str) -> NodeApiResult<Self> {
         let found = run.store.0.state().nodes().find(|node| node.id.as_str() == id).cloned();
         found.map(Self).ok_or_else(|| invalid(format!("the project's node {id:.8} does not exist")))
-    }
-
-    /// Returns the node to which the working copy has moved, or else this one.
-    pub(super) fn after_move(self, run: &Run<'_>) -> Self {
-        let state = run.store.0.state();
-        let holder = state.nodes().find(|it| has_volume(run, it, GIT_DATA_SUFFIX)).cloned();
-        holder.filter(|_| !has_volume(run, &self.0, GIT_DATA_SUFFIX)).map_or(self, Self)
     }
 
     async fn send(&self, run: &Run<'_>, call: NodeCall, body: Body) -> NodeApiResult<Body> {
@@ -161,19 +154,34 @@ impl Target {
             .map_err(|_| invalid("the build timed out after 2 hours"))?
     }
 
-    /// Updates the working copy to `tree`, or undoes that. First stops the services that mount a
-    /// changed path, because they could write it meanwhile. The next save of the project starts them.
-    pub(super) async fn merge(&self, run: &mut Run<'_>, tree: Option<&Tree>) -> NodeApiResult<()> {
-        let id =
-            format!("{}/{}/{}", run.record.id, run.deployment.number, run.deployment.start_time);
-        let action = |is_dry_run| Action::Merge {
-            id: id.clone(),
-            tree: tree.map(|it| it.digest.clone()),
-            is_dry_run,
-        };
-        let plan: Journal = self.in_volume(run, GIT_DATA_SUFFIX, action(true)).await?;
+    /// Adds the steps that update the working copy to `tree` and back. Returns the groups that mount a
+    /// changed path, which must stop for that, because they could write it meanwhile.
+    pub(super) async fn plan_merge(
+        &self,
+        run: &mut Run<'_>,
+        tree: &Tree,
+        steps: &mut Steps,
+    ) -> NodeApiResult<BTreeSet<String>> {
         let (job, volume) =
             (run.record.project_key(), format!("{}{GIT_DATA_SUFFIX}", run.record.name));
+        let call = |tree: Option<&Tree>, is_dry_run| Call::Volume {
+            namespace: run.record.namespace.clone(),
+            name: volume.clone(),
+            action: Action::Merge {
+                id: run.current.change.clone(),
+                tree: tree.map(|it| it.digest.clone()),
+                is_dry_run,
+            },
+        };
+        let plan: Journal = self.call(run, call(Some(tree), true)).await?;
+        let path = v1::without_version(&v1::git_node_call().path).to_owned();
+        let step = |tree| Step {
+            node: self.0.id.clone(),
+            path: path.clone(),
+            body: json!(call(tree, false)),
+        };
+        steps.switch.push(step(Some(tree)));
+        steps.revert.push(step(None));
         let names: BTreeSet<String> = {
             let state = run.store.0.state();
             let live = state.allocs_by_job_non_terminal(&job).filter_map(|it| it.group());
@@ -184,32 +192,15 @@ impl Target {
         };
         if !names.is_empty() {
             let listed = Vec::from_iter(names.clone()).join(", ");
-            run.log(&format!("Stopping {listed} to change files in a writable mount")).await;
-            if tree.is_some() {
-                run.output("hint: a service whose mounts all end in `:ro` keeps running").await;
-            }
-            let groups = Groups { job, names };
-            if let Some(job) = run.store.0.state().job(&groups.job) {
-                let running =
-                    job.task_groups.iter().filter(|it| it.count > 0 && groups.contains(&it.name));
-                run.journal.suspended.extend(running.map(|it| (it.name.clone(), it.count)));
-            }
-            run.save().await?;
-            jobs::edit(run.store, &groups.job, None, |job, _| {
-                for group in job.task_groups.iter_mut().filter(|it| groups.contains(&it.name)) {
-                    group.count = 0;
-                }
-            })
-            .await?;
-            groups.await_exit(run.store).await?;
+            run.log(&format!("Files in a writable mount change, which stops {listed}")).await;
+            run.output("hint: a service whose mounts all end in `:ro` keeps running").await;
         }
-        let done: Journal = self.in_volume(run, GIT_DATA_SUFFIX, action(false)).await?;
-        if tree.is_some() && !done.conflicts.is_empty() {
-            let paths: Vec<_> = done.conflicts.iter().map(|it| it.to_string_lossy()).collect();
+        if !plan.conflicts.is_empty() {
+            let paths: Vec<_> = plan.conflicts.iter().map(|it| it.to_string_lossy()).collect();
             let text = "these files keep the changes of a service, and lack those of the commit";
             run.warn(&format!("{text}: {}", paths.join(", "))).await;
         }
-        Ok(())
+        Ok(names)
     }
 }
 

@@ -27,6 +27,7 @@ use stead_sys::error::ErrorKind;
 use stead_view::BackupOperation;
 
 pub(crate) use self::planner::{UNKNOWN_ID, plan};
+pub(crate) use self::points::failed_writes;
 use self::run::{JOURNALS, Journal, Run};
 pub(crate) use self::source::Source;
 use super::queue::Operation;

@@ -88,7 +88,7 @@ pub(super) async fn stage(
 /// Returns the images that wrote the `entries`. A task that keeps other data gets no older image.
 fn writers(store: &Store, job: &Job, entries: &[TrashEntry]) -> NodeApiResult<Vec<Image>> {
     let all = points::of(store, &job.key())?;
-    let found = all.iter().rev().find_map(|point| {
+    let found = all.iter().rev().filter(|it| !it.has_failed).find_map(|point| {
         Some((point, entries.iter().find(|it| it.operation == point.operation)?))
     });
     let Some((point, entry)) = found else { return Ok(Vec::new()) };
@@ -164,4 +164,21 @@ pub(super) async fn conclude(
         store.delete(&path).await?;
     }
     Ok(())
+}
+
+/// Returns a risk for each entry that a failed version has written. Its code would fail again, so
+/// the app keeps today's.
+pub(crate) fn failed_writes(store: &Store, entries: &[TrashEntry]) -> NodeApiResult<Vec<String>> {
+    let all = points::all(store)?;
+    let failed = entries
+        .iter()
+        .filter(|entry| all.iter().any(|it| it.has_failed && it.operation == entry.operation));
+    Ok(failed
+        .map(|it| {
+            format!(
+                "risk: a failed change has written {}, so older code meets its newer data",
+                it.name
+            )
+        })
+        .collect())
 }

@@ -1,0 +1,75 @@
+//! The alerts about changes. They quote no error, which could contain a secret.
+
+use stead_alert::{Alert, Event, job_subject};
+use stead_api_client::v1;
+use stead_feature::Caller;
+use stead_plan::api::Status;
+use stead_plan::risk::{Decision, Origin, Risk};
+use stead_project::UserApi;
+use stead_view::IngressStatus;
+
+use crate::journal::Journal;
+use crate::{Changes, Proposal};
+
+/// Reports the risks of a change whose author could not be asked.
+pub(crate) async fn of_risks(
+    cx: &Changes,
+    proposal: &Proposal,
+    risks: &[Risk],
+    decision: Decision,
+) {
+    let Some(part) = proposal.parts.first() else { return };
+    let (namespace, name) = (&part.after.job.namespace, &part.after.job.id);
+    let (title, action) = match (decision, proposal.origin) {
+        (Decision::Hold, Origin::Commit) => {
+            ("is held", "To confirm it, run `stead git deploy -yes`.".to_owned())
+        }
+        (Decision::Hold, Origin::Update) => {
+            ("is held", format!("To confirm it, run `stead job upgrade -yes {name}`."))
+        }
+        (Decision::Hold, _) => {
+            ("is held", "To confirm it, repeat the command with -yes.".to_owned())
+        }
+        _ => (
+            "has a risk",
+            format!(
+                "If that was not intended, run `stead undo {name}`. `x-stead-hold-risks: true` holds such changes."
+            ),
+        ),
+    };
+    let api = UserApi::new(cx, Caller::root(), "*");
+    let status = api.send(v1::ingress().with("brief", "true").read_as::<IngressStatus>()).await;
+    let link =
+        status.unwrap_or_default().ui_origin().map(|it| format!("{it}/ui/{}", proposal.page));
+    let lines: Vec<String> =
+        risks.iter().map(|it| format!("{}.", it.message)).chain([action]).chain(link).collect();
+    let subject = format!("change of {}", job_subject(namespace, name));
+    let alert = Alert::new(
+        Event::DeploymentFailed,
+        &subject,
+        &format!("A change of {name} {title}"),
+        &lines.join("\n"),
+    );
+    // A held update is proposed again, with the same note.
+    let id = if proposal.origin == Origin::Update { &part.after.note } else { &proposal.id };
+    cx.backups.engine.alerts().notify(alert, id).await;
+}
+
+/// Reports the rollback of a change whose author may no longer be waiting.
+pub(crate) async fn of_failure(cx: &Changes, journal: &Journal) {
+    let Some(scope) = journal.scopes.first() else { return };
+    let name = &scope.job;
+    let title = if journal.progress.status == Status::Abandoned {
+        format!("{name} is stopped, because its change could not be rolled back")
+    } else {
+        format!("The change of {name} was rolled back")
+    };
+    let subject = format!("change of {}", job_subject(&scope.namespace, name));
+    let alert = Alert::new(
+        Event::DeploymentFailed,
+        &subject,
+        &title,
+        &format!("See `stead history {name}`."),
+    );
+    cx.backups.engine.alerts().notify(alert, &format!("{} failed", journal.progress.id)).await;
+}

@@ -1,0 +1,218 @@
+//! The copies of a change's data. They are staged beside the volumes during the change, and are in
+//! the trash afterwards.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use stead_backup::feature::node::{self as volumes, change as remote};
+use stead_feature::{Store, fail};
+use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_model::{Job, Nanos, Node, NodeStatus, image_pin};
+use stead_plan::point::Point;
+use stead_project::points;
+use stead_sys::cluster_clock;
+use stead_sys::error::Error;
+use stead_view::TrashEntry;
+
+use crate::data::Volume;
+use crate::journal::{COPY_PREFIX, Data, JOURNALS, Journal, Scope};
+use crate::{Changes, node};
+
+/// Exists while a node may have a copy that its change has failed to move to the trash.
+pub const LEFTOVERS: &str = "updates/leftovers";
+const LEFTOVERS_INTERVAL: Duration = Duration::from_mins(5);
+/// Time for which the snapshot of an abandoned rollback stays staged.
+const STAGED_TIME: Nanos = Nanos::from_secs(7 * 86_400);
+const EXCLUDE_HINT: &str = "hint: `stead_snapshot_exclude` omits a volume";
+
+/// Returns the trash entry with the data `name` of a point.
+pub(crate) fn entry_of<'a>(
+    trash: &'a [TrashEntry],
+    point: &Point,
+    name: &str,
+) -> Option<&'a TrashEntry> {
+    trash
+        .iter()
+        .find(|it| it.operation == point.operation && (it.name == name || it.host_path == name))
+}
+
+fn unavailable(name: &str) -> NodeApiError {
+    let text = format!(
+        "the snapshot of {name} is no longer on the volume's node, or the job is not the volume's only user"
+    );
+    Error::conflict(text).hint("see `stead trash list`, or use `stead backup restore`").into()
+}
+
+/// Adds the job's volumes to `data` that an undo takes from the `points`. Fails unless the
+/// data is complete.
+pub(crate) async fn locate(
+    cx: &Changes,
+    store: &Store,
+    points: &[Point],
+    job: &Job,
+    data: &mut Data,
+    scope: &mut Scope,
+) -> NodeApiResult<()> {
+    let tasks = image_pin::tasks(job)
+        .map(|(group, task)| (group.name.clone(), task.name.clone()))
+        .collect();
+    let mut volumes = crate::data::written(cx, store, job, &scope.nodes, &tasks).await?;
+    let (mut trash, mut staged) = (Vec::new(), Vec::new());
+    for id in &scope.nodes {
+        trash.extend(volumes::trash(&cx.backups, &node(store, id)?).await?);
+        staged.extend(volumes::pending(&cx.backups, &node(store, id)?).await?);
+    }
+    data.is_undo = true;
+    for (index, point) in points.iter().enumerate() {
+        let is_staged = points.len() == 1 && staged.contains(&point.operation);
+        if is_staged {
+            data.copy.clone_from(&point.operation);
+        }
+        if !point.shared.is_empty() && data.shared.is_empty() {
+            // The result names the entries of that copy.
+            data.shared_copy =
+                point.operation.replacen(COPY_PREFIX, &format!("{COPY_PREFIX}shared-"), 1);
+            data.shared.extend(scope.nodes.iter().map(|id| (id.clone(), Vec::new())));
+        }
+        data.shared_names.extend(point.shared.clone());
+        for name in point.volumes.values().flatten() {
+            if index > 0 && data.locked.iter().any(|it| it.name == *name) {
+                continue;
+            }
+            let entry = entry_of(&trash, point, name).cloned();
+            let is_it = |it: &Volume| match &entry {
+                Some(entry) => {
+                    it.node.as_str() == entry.node_id
+                        && std::path::Path::new(&entry.host_path).starts_with(&it.item.host_path)
+                }
+                None => it.item.name == *name || it.item.host_path == *name,
+            };
+            let best = volumes
+                .iter()
+                .enumerate()
+                .filter(|it| is_it(it.1))
+                .max_by_key(|it| it.1.item.host_path.len());
+            let is_deleted = |it: &TrashEntry| {
+                node(store, &it.node_id.clone().into()).is_ok_and(|node| {
+                    !it.volume_key.is_empty() && !node.host_volumes.contains_key(&it.volume_key)
+                })
+            };
+            let volume = match (best.map(|it| it.0), &entry) {
+                (Some(at), _) => volumes.swap_remove(at),
+                // A restore also replaces files that the job only reads.
+                (None, Some(entry)) if is_deleted(entry) || (index == 0 && !entry.is_snapshot) => {
+                    Volume::of_entry(entry, job)
+                }
+                // Only a later version writes it.
+                (None, _) if index > 0 || entry.is_some() => continue,
+                (None, _) => return Err(unavailable(name)),
+            };
+            if volume.other.is_some() || (entry.is_none() && !is_staged) {
+                return Err(unavailable(name));
+            }
+            if let Some(entry) = entry {
+                trash.retain(|it| it.id != entry.id);
+                data.entries.entry(volume.node.clone()).or_default().push(entry.id);
+            }
+            data.add(scope, volume);
+        }
+    }
+    let wanted = points.iter().flat_map(|it| it.volumes.values().flatten()).next();
+    if let Some(name) = wanted.filter(|_| data.own.is_empty() && !volumes.is_empty()) {
+        return Err(unavailable(name));
+    }
+    Ok(())
+}
+
+/// Stages the data of an undo, or most of a snapshot, while the tasks run.
+pub(crate) async fn prepare(
+    cx: &Changes,
+    store: &Store,
+    jobs: &[Job],
+    data: &Data,
+) -> NodeApiResult<()> {
+    for (id, entries) in &data.entries {
+        volumes::stage_trash(&cx.backups, &node(store, id)?, &data.copy, entries).await?;
+    }
+    copy(cx, store, jobs, data, false).await
+}
+
+/// Makes one pass over the data. The last one freezes the writers that still run.
+pub(crate) async fn copy(
+    cx: &Changes,
+    store: &Store,
+    jobs: &[Job],
+    data: &Data,
+    is_last: bool,
+) -> NodeApiResult<()> {
+    if data.is_undo {
+        return Ok(());
+    }
+    for (copy, all) in [(&data.shared_copy, &data.shared), (&data.copy, &data.own)] {
+        for (id, paths) in all {
+            let node = node(store, id)?;
+            let done = if is_last {
+                remote::snapshot(&cx.backups, &node, jobs, copy, paths).await
+            } else {
+                remote::warm(&cx.backups, &node, jobs, copy, paths).await
+            };
+            done.map_err(|it| {
+                fail(
+                    it.kind,
+                    format!("failed to take a snapshot of the volumes: {it}; {EXCLUDE_HINT}"),
+                )
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Gives the volumes the data that they had before the change. No task may use them.
+pub(crate) async fn roll_back(cx: &Changes, store: &Store, data: &Data) -> NodeApiResult<()> {
+    for id in data.own.keys() {
+        let node = node(store, id)?;
+        if data.is_undo {
+            volumes::undo(&cx.backups, &node, &data.copy, "a cancelled undo").await?;
+        } else {
+            volumes::roll_back_failed_update(&cx.backups, &node, &data.copy).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Moves the copies of the changes that ended without their node to the trash, or waits for the
+/// next attempt.
+pub(crate) async fn retire_leftovers(cx: &Changes, store: &Store) -> NodeApiResult<()> {
+    let (nodes, mut is_done): (Vec<Arc<Node>>, _) =
+        (store.0.state().nodes().cloned().collect(), true);
+    for node in &nodes {
+        is_done &=
+            node.status == NodeStatus::Ready && retire_on(cx, store, node).await.unwrap_or(false);
+    }
+    if is_done {
+        return store.delete(LEFTOVERS).await;
+    }
+    tokio::time::sleep(LEFTOVERS_INTERVAL).await;
+    Ok(())
+}
+
+/// Returns whether no copy is left.
+async fn retire_on(cx: &Changes, store: &Store, node: &Arc<Node>) -> NodeApiResult<bool> {
+    let mut pending = volumes::pending(&cx.backups, node).await?;
+    pending.retain(|id| id.starts_with(COPY_PREFIX));
+    // A copy of an update of 0.3.0 has no journal here until that update is taken over.
+    if store.contains("updates/journal") {
+        return Ok(pending.is_empty());
+    }
+    let running = store.list::<Journal>(JOURNALS)?.into_values();
+    let mut kept: Vec<String> =
+        running.flat_map(|it| [it.data.copy, it.data.shared_copy]).collect();
+    let is_kept =
+        |it: &Point| it.is_staged && cluster_clock::lead().min_age(it.time) < STAGED_TIME.0;
+    kept.extend(points::all(store)?.into_iter().filter(is_kept).map(|it| it.operation));
+    let (left, retired): (Vec<_>, Vec<_>) = pending.into_iter().partition(|id| kept.contains(id));
+    for id in retired {
+        volumes::commit(&cx.backups, node, &id, "an earlier change", true).await?;
+    }
+    Ok(left.is_empty())
+}

@@ -1,0 +1,31 @@
+//! The one path of every change to an app. This crate is internal and has no stable API.
+//!
+//! ```text
+//! routes ─▶ request, undo ─┐                  ┌─ a risk ──────▶ held
+//! git ─────────────────────┼─▶ Proposal ─▶ review ─ no new code ─▶ installed at once
+//! image updates ───────────┘   (code, data)   └─▶ journal ─▶ run (copies, verdict) ─▶ finish
+//! ```
+//!
+//! A source only proposes. It has no guard, rollback or health rule of its own.
+//! [`stead_operation::phases::UpdatePhase`] has the order of the phases.
+
+mod alerts;
+mod code;
+mod copies;
+mod data;
+mod feature;
+mod finish;
+mod history;
+pub mod journal;
+mod propose;
+mod request;
+mod review;
+mod run;
+mod undo;
+mod verdict;
+
+pub use self::copies::LEFTOVERS;
+pub use self::feature::Changes;
+use self::feature::node;
+pub use self::propose::{Part, Proposal, Step, Steps};
+pub use self::run::{pause, resume};

@@ -1,0 +1,140 @@
+//! Turns the request of a person or a script into a proposal.
+
+use stead_compose::record::{Applied, Effect, Preview, Subject};
+use stead_feature::fail;
+use stead_http::node_api::NodeApiResult;
+use stead_plan::api::{Event, Plan, Request, Started};
+use stead_plan::risk::Origin;
+use stead_project::Record;
+use stead_project::draft::{Draft, Rejection, Session, plain};
+use stead_sys::error::{Error, ErrorKind};
+use stead_sys::ids;
+
+use crate::{Changes, Part, Proposal, journal, undo};
+
+/// Returns the proposal, and the parts of the plan that only the request has. An undo to a backup
+/// has no proposal.
+async fn proposal(
+    cx: &Changes,
+    session: &Session,
+    record: &Record,
+    request: &Request,
+) -> Result<(Plan, Option<Proposal>), Rejection> {
+    let (edit, mut plan) = (&request.edit, Plan::default());
+    let (origin, draft, points) = match (&request.undo, &request.derived) {
+        (Some(undo), _) => {
+            let (target, found) =
+                Box::pin(undo::draft(cx, session, record, undo, edit.expected_version)).await?;
+            plan.target = Some(target);
+            let Some((draft, points)) = found else { return Ok((plan, None)) };
+            (Origin::Undo, draft, points)
+        }
+        (None, Some(derived)) => {
+            (Origin::Up, session.draft_derived(record, edit, derived).await?, Vec::new())
+        }
+        (None, None) => (Origin::Edit, Box::pin(session.draft(record, edit)).await?, Vec::new()),
+    };
+    let Draft { mut version, preview, index, .. } = draft;
+    if version.note.is_empty() {
+        version.note = cause(&preview);
+    }
+    let proposal = Proposal {
+        id: ids::uuid(),
+        origin,
+        consent: request.consent.clone(),
+        parts: vec![Part::new(record, version, index)?],
+        points,
+        keeps_failure: request.keeps_failure,
+        page: format!("projects/{}@{}", session.key.id, session.key.namespace),
+        ..Proposal::default()
+    };
+    Ok((Plan { preview, ..plan }, Some(proposal)))
+}
+
+/// Describes an edit for the history, without a value.
+fn cause(preview: &Preview) -> String {
+    let edited = preview
+        .lines
+        .iter()
+        .filter(|it| !matches!(it.subject, Subject::Service | Subject::Volume | Subject::Login));
+    let described = edited.map(|it| match it.effect {
+        Effect::Create => format!("added {}", it.name),
+        Effect::Delete => format!("removed {}", it.name),
+        Effect::Start | Effect::Update | Effect::Unchanged => format!("changed {}", it.name),
+    });
+    described.collect::<Vec<_>>().join(", ")
+}
+
+/// `PUT changes/plan`.
+pub(crate) async fn plan(
+    cx: &Changes,
+    session: &Session,
+    request: &Request,
+) -> NodeApiResult<Plan> {
+    Changes::await_turn(&session.store, &session.key).await;
+    let (_, record) = session.open_for(&request.edit).await?;
+    match proposal(cx, session, &record, request).await {
+        Ok((plan, None)) => Ok(plan),
+        Ok((Plan { preview, target, .. }, Some(proposal))) => {
+            let plan = cx.plan(&session.store, proposal).await?;
+            let target = target.map(|it| Event {
+                data_time: it.data_time.filter(|_| !plan.data.is_empty()),
+                ..it
+            });
+            Ok(Plan { preview, target, ..plan })
+        }
+        Err(rejection) if matches!(rejection.kind, ErrorKind::Denied | ErrorKind::Unavailable) => {
+            Err(rejection.into())
+        }
+        Err(Rejection { problems: errors, .. }) => {
+            let version = record.current().map_or(0, |it| it.version.number);
+            Ok(Plan {
+                preview: Preview { version, errors, ..Preview::default() },
+                ..Plan::default()
+            })
+        }
+    }
+}
+
+/// `PUT changes`.
+pub(crate) async fn start(
+    cx: &Changes,
+    session: &Session,
+    request: &Request,
+) -> NodeApiResult<Started> {
+    Changes::await_turn(&session.store, &session.key).await;
+    let (_guard, mut record) = session.open_for(&request.edit).await?;
+    let (Plan { preview, target, .. }, proposal) = proposal(cx, session, &record, request).await?;
+    let proposal = proposal.ok_or_else(|| {
+        Error::invalid("that data is in a backup").hint("restore the job from it")
+    })?;
+    let Started { plan, progress } =
+        Box::pin(cx.propose(&session.store, Some(&mut record), proposal)).await?;
+    Ok(Started { plan: Plan { preview, target, ..plan }, progress })
+}
+
+/// Returns a plan as the routes of 0.3.0 show it: its risks are its first warnings.
+pub(crate) fn preview(Plan { risks, mut preview, .. }: Plan) -> Preview {
+    preview.warnings.splice(..0, risks.iter().map(|it| plain(&it.to_string())));
+    preview
+}
+
+/// `PUT project/NAME`, which responds once the job is registered.
+pub(crate) async fn save(
+    cx: &Changes,
+    session: &Session,
+    request: &Request,
+) -> NodeApiResult<Applied> {
+    if request.edit.is_deployed {
+        return session.record_deployed(&request.edit).await;
+    }
+    let Started { plan, mut progress } = start(cx, session, request).await?;
+    if progress.status == stead_plan::api::Status::Running {
+        progress =
+            journal::follow(&session.store, &progress.id, |it| it.progress.applied.is_some())
+                .await?
+                .progress;
+    }
+    let applied = progress.applied.ok_or_else(|| fail(ErrorKind::Conflict, progress.text))?;
+    Ok(Applied { warnings: preview(plan).warnings, ..applied })
+}

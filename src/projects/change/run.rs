@@ -1,0 +1,356 @@
+//! Performs the phases of a change. [`Phase`] has their order.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::de::IgnoredAny;
+use stead_backup::feature::node::{self as volumes, change as remote};
+use stead_feature::Store;
+use stead_feature::calls::within;
+use stead_http::node_api::NodeApiResult;
+use stead_model::container::CREATE_META;
+use stead_model::job_meta::PAUSED_META;
+use stead_model::{Job, JobType, Timestamp};
+use stead_operation::feature::Operation;
+use stead_operation::feature::jobs::{self, Groups};
+use stead_operation::phases::UpdatePhase as Phase;
+use stead_operation::{Cause, Lease};
+use stead_plan::api::Status;
+use stead_plan::risk::Origin;
+use stead_project::{Record, draft};
+use stead_server::DeregisterJob;
+use stead_sys::clock;
+use stead_sys::error::ErrorKind;
+
+use crate::journal::{Journal, Scope};
+use crate::{Changes, Proposal, Step, code, copies, finish, node, verdict};
+
+const MAX_CAUSE_CHARS: usize = 500;
+const STEP_TIMEOUT: Duration = Duration::from_hours(1);
+const NOT_STARTED: &str = "the job was changed or stopped before the change could start";
+const NOT_VERIFIED: &str = "the job was changed or stopped before the new version was verified";
+
+/// Scales the selected groups to zero. Each keeps its count in [`PAUSED_META`], so that every version
+/// of the job has all that is needed to run it again.
+pub fn pause(job: &mut Job, is_selected: impl Fn(&str) -> bool) {
+    for group in job.task_groups.iter_mut().filter(|it| it.count > 0 && is_selected(&it.name)) {
+        group.meta.insert(PAUSED_META.to_owned(), std::mem::take(&mut group.count).to_string());
+    }
+}
+
+/// Undoes [`pause`]. A group that was scaled meanwhile keeps its count. `max_count` limits the
+/// restored counts, because a submitted job can set [`PAUSED_META`] too.
+pub fn resume(job: &mut Job, max_count: i64) {
+    for group in &mut job.task_groups {
+        let count = group.meta.remove(PAUSED_META).and_then(|count| count.parse::<i64>().ok());
+        if let Some(count) = count.filter(|_| group.count == 0) {
+            group.count = count.min(max_count).max(0);
+        }
+    }
+}
+
+pub(crate) struct Run<'a> {
+    pub(crate) cx: &'a Changes,
+    pub(crate) journal: Journal,
+    pub(crate) proposal: Proposal,
+}
+
+impl Operation for Run<'_> {
+    type Phase = Phase;
+
+    fn lease(&self) -> Lease {
+        self.journal.lease()
+    }
+
+    fn phase(&self) -> Phase {
+        self.journal.phase
+    }
+
+    fn is_urgent(&self) -> bool {
+        self.journal.begun_at.is_some()
+    }
+
+    /// While a change only prepares or waits, its author can correct it or stop the app.
+    fn needs_lease(&self) -> bool {
+        let is_idle = self.journal.phase == Phase::Pull || self.journal.yields();
+        self.proposal.origin == Origin::Update || (self.has_data() && !is_idle)
+    }
+
+    async fn perform(&mut self, store: &Store) -> NodeApiResult<Option<Phase>> {
+        let (cx, phase) = (self.cx, self.journal.phase);
+        if self.needs_lease() && !matches!(phase, Phase::Pull | Phase::Finish) {
+            cx.backups.engine.mute(&self.lease()).await;
+        }
+        if matches!(phase, Phase::Pull | Phase::Stop | Phase::Deploy) && !self.begin(store).await? {
+            return Ok(Some(self.journal.conclude(Status::Superseded, NOT_STARTED)));
+        }
+        let (jobs, data) = (self.proposal.jobs(), &self.journal.data);
+        Ok(Some(match phase {
+            Phase::Pull => {
+                self.pull(store).await?;
+                copies::prepare(cx, store, &jobs, data).await?;
+                if self.has_data() { Phase::Stop } else { Phase::Deploy }
+            }
+            Phase::Stop => self.stop(store).await.map(|()| Phase::Snapshot)?,
+            Phase::Snapshot => {
+                copies::copy(cx, store, &jobs, data, true).await.map(|()| Phase::Deploy)?
+            }
+            Phase::Deploy => Box::pin(self.deploy(store)).await?,
+            Phase::Watch => self.watch(store).await?,
+            Phase::Halt => Box::pin(self.halt(store)).await?,
+            Phase::Restore => {
+                if !self.journal.has_kept_data {
+                    copies::roll_back(cx, store, data).await?;
+                }
+                self.call(store, &self.proposal.steps.revert).await.map(|()| Phase::Revert)?
+            }
+            Phase::Revert => self.resume(store).await.map(|()| Phase::Verify)?,
+            Phase::Verify => {
+                verdict::verify(cx, store, &self.journal).await?;
+                self.journal.conclude(Status::RolledBack, finish::describe_rollback(&self.journal))
+            }
+            Phase::Finish => return self.finish(store).await.map(|()| None),
+        }))
+    }
+
+    fn enter(&mut self, phase: Phase, cause: Option<Cause>) {
+        let journal = &mut self.journal;
+        let left = std::mem::replace(&mut journal.phase, phase);
+        let Some(cause) = cause else { return };
+        let cause: String = cause.to_string().chars().take(MAX_CAUSE_CHARS).collect();
+        let (status, text) = match left {
+            Phase::Deploy | Phase::Watch => {
+                journal.failure = cause;
+                return;
+            }
+            Phase::Pull | Phase::Stop | Phase::Snapshot | Phase::Finish => (Status::Refused, cause),
+            Phase::Halt | Phase::Restore | Phase::Revert => {
+                (Status::Abandoned, finish::describe_abandonment(journal, &cause))
+            }
+            Phase::Verify => {
+                let restored = finish::describe_rollback(journal);
+                (Status::RolledBack, format!("{restored}, but the job is not healthy: {cause}"))
+            }
+        };
+        journal.conclude(status, text);
+    }
+
+    async fn save(&self, store: &Store) -> NodeApiResult<()> {
+        store.put(&self.journal.path(), &self.journal).await
+    }
+}
+
+impl Run<'_> {
+    fn has_data(&self) -> bool {
+        self.journal.data.exists() || !self.proposal.steps.switch.is_empty()
+    }
+
+    /// Returns whether the jobs are still those of the plan, and journals their first change.
+    async fn begin(&mut self, store: &Store) -> NodeApiResult<bool> {
+        if self.journal.begun_at.is_some() {
+            return Ok(true);
+        }
+        let state = store.0.state();
+        let index = |job: &Job| state.job(&job.key()).map_or(0, |it| it.job_modify_index);
+        let is_unchanged = self.proposal.parts.iter().all(|it| index(&it.after.job) == it.index)
+            && (self.journal.phase == Phase::Pull
+                || !verdict::is_superseded(&state, &self.journal));
+        if is_unchanged && self.journal.phase != Phase::Pull {
+            self.journal.begun_at = Some(state.index());
+            self.save(store).await?;
+        }
+        Ok(is_unchanged)
+    }
+
+    async fn call(&self, store: &Store, steps: &[Step]) -> NodeApiResult<()> {
+        for Step { node: id, path, body } in steps {
+            let node = node(store, id)?;
+            let late = format!("node {} did not respond within an hour", node.name);
+            within(STEP_TIMEOUT, late, self.cx.put_node::<IgnoredAny>(&node, path, body)).await??;
+        }
+        Ok(())
+    }
+
+    async fn pull(&self, store: &Store) -> NodeApiResult<()> {
+        if !self.proposal.steps.pull.is_empty() {
+            return self.call(store, &self.proposal.steps.pull).await;
+        }
+        for (part, scope) in self.proposal.parts.iter().zip(&self.journal.scopes) {
+            for image in &part.after.images {
+                let is_missing = image.id.is_empty() && scope.renewed.contains(&image.group);
+                let Some(task) = code::task_of(&part.after, image).filter(|_| is_missing) else {
+                    continue;
+                };
+                for id in &scope.nodes {
+                    remote::pull(&self.cx.backups, &node(store, id)?, task).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn stop(&self, store: &Store) -> NodeApiResult<()> {
+        for scope in &self.journal.scopes {
+            if store.0.state().job(&scope.key()).is_some_and(|job| !job.stop) {
+                jobs::edit(store, &scope.key(), None, |job, _| {
+                    pause(job, |it| scope.stopped.contains(it));
+                })
+                .await?;
+            }
+            await_exit(store, scope, &scope.stopped).await?;
+        }
+        Ok(())
+    }
+
+    async fn deploy(&mut self, store: &Store) -> NodeApiResult<Phase> {
+        if self.journal.data.is_undo {
+            for id in self.journal.data.own.keys() {
+                volumes::swap(&self.cx.backups, &node(store, id)?, &self.journal.data.copy).await?;
+            }
+        }
+        self.call(store, &self.proposal.steps.switch).await?;
+        self.journal.deployed_at = Timestamp(clock::unix_nanos());
+        for (part, scope) in self.proposal.parts.iter_mut().zip(&mut self.journal.scopes) {
+            let (key, progress) = (scope.key(), &mut self.journal.progress);
+            let _guard = self.cx.projects.lock(&key).await;
+            // It names the version that creates containers without starting them.
+            if let Some(version) =
+                part.after.job.meta.get_mut(CREATE_META).filter(|_| progress.origin == Origin::Up)
+            {
+                *version = store.0.state().job(&key).map_or(0, |job| job.version + 1).to_string();
+            }
+            let mut record = Record::read(store, &key)?;
+            progress.applied =
+                Some(draft::install(&mut record, &part.after, &progress.id, None).await?);
+            scope.deployed = store.0.state().job(&key).map(|job| (job.create_index, job.version));
+        }
+        if self.journal.progress.is_judged {
+            return Ok(Phase::Watch);
+        }
+        Ok(self.journal.conclude(Status::Applied, "the new version is registered"))
+    }
+
+    async fn watch(&mut self, store: &Store) -> NodeApiResult<Phase> {
+        let verdict = Box::pin(verdict::judge(self.cx, store, &self.journal)).await;
+        let journal = &mut self.journal;
+        Ok(match verdict {
+            _ if verdict::is_superseded(&store.0.state(), journal) => {
+                journal.conclude(Status::Superseded, NOT_VERIFIED)
+            }
+            Ok(()) => journal.conclude(Status::Applied, "the job is healthy"),
+            Err(error) if journal.rolls_back || error.kind == ErrorKind::Unavailable => {
+                return Err(error);
+            }
+            Err(error) => journal.conclude(Status::Failed, error.text),
+        })
+    }
+
+    /// Installs the previous versions, with the users of the data stopped. A job without one stops.
+    async fn halt(&mut self, store: &Store) -> NodeApiResult<Phase> {
+        if self.journal.returned_at.is_none() {
+            if verdict::is_superseded(&store.0.state(), &self.journal) {
+                return Ok(self.journal.conclude(Status::Superseded, NOT_VERIFIED));
+            }
+            self.journal.returned_at = Some(store.0.state().index());
+            self.save(store).await?;
+        }
+        let (cx, id) = (self.cx, &self.journal.progress.id);
+        for (part, scope) in self.proposal.parts.iter().zip(&self.journal.scopes) {
+            if let Some(mut before) = part.before.clone() {
+                code::select_images(
+                    cx,
+                    store,
+                    &mut before,
+                    &part.after.images,
+                    scope.nodes.first(),
+                )
+                .await?;
+                let job = &mut before.job;
+                // The previous version of a batch job would run a second time.
+                job.stop |=
+                    matches!(job.kind, JobType::Batch | JobType::Sysbatch) && !job.is_parent();
+                pause(job, |it| scope.halted.contains(it));
+                "stead".clone_into(&mut before.author);
+                before.note = format!(
+                    "Rollback to version {}: {}",
+                    scope.point.version, self.journal.failure
+                );
+                let _guard = cx.projects.lock(&scope.key()).await;
+                let mut record = Record::read(store, &scope.key())?;
+                draft::install(&mut record, &before, &format!("{id} rollback"), None).await?;
+                record.note_failure(id).await?;
+            } else {
+                store.0.deregister_job(&scope.key(), DeregisterJob::default()).await?;
+            }
+            await_exit(store, scope, &scope.halted).await?;
+        }
+        let journal = &mut self.journal;
+        journal.has_kept_data =
+            !journal.data.is_undo && !verdict::has_run(&store.0.state(), journal);
+        Ok(Phase::Restore)
+    }
+
+    async fn resume(&self, store: &Store) -> NodeApiResult<()> {
+        for scope in &self.journal.scopes {
+            if store.0.state().job(&scope.key()).is_some() {
+                jobs::edit(store, &scope.key(), None, |job, _| resume(job, i64::MAX)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the groups that are still stopped. After an abandoned rollback, stops the job instead,
+    /// because its code may not match its data.
+    async fn finish(&self, store: &Store) -> NodeApiResult<()> {
+        match self.journal.progress.status {
+            Status::Abandoned => {
+                for scope in &self.journal.scopes {
+                    store.0.deregister_job(&scope.key(), DeregisterJob::default()).await?;
+                }
+                // The next submission of a stopped job restores its counts too.
+                self.resume(store).await.or(Ok(()))
+            }
+            Status::Refused if self.journal.begun_at.is_some() => {
+                for (part, scope) in self.proposal.parts.iter().zip(&self.journal.scopes) {
+                    let Some(mut before) = part.before.clone().filter(|it| !it.job.stop) else {
+                        continue;
+                    };
+                    // The stopped groups would start with the new image of a tag that has moved.
+                    before.images.retain(|it| scope.stopped.contains(&it.group));
+                    code::select_images(
+                        self.cx,
+                        store,
+                        &mut before,
+                        &part.after.images,
+                        scope.nodes.first(),
+                    )
+                    .await?;
+                    let is_paused = store.0.state().job(&scope.key()).is_some_and(|job| {
+                        job.task_groups.iter().any(|it| it.meta.contains_key(PAUSED_META))
+                    });
+                    if is_paused && await_exit(store, scope, &scope.stopped).await.is_err() {
+                        tracing::warn!(
+                            job = scope.job,
+                            "tasks did not exit before the end of a change"
+                        );
+                    }
+                    if is_paused {
+                        jobs::edit(store, &scope.key(), None, |job, _| {
+                            job.task_groups = before.job.task_groups;
+                        })
+                        .await?;
+                    }
+                }
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+async fn await_exit(store: &Store, scope: &Scope, names: &BTreeSet<String>) -> NodeApiResult<()> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    Groups { job: scope.key(), names: names.clone() }.await_exit(store).await
+}

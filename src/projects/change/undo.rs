@@ -1,0 +1,194 @@
+//! Turns an undo into a change like any other: an earlier version, with the data to put back.
+
+use serde_json::json;
+use stead_compose::record::{Edit, Effect, Subject};
+use stead_feature::fail;
+use stead_http::node_api::NodeApiResult;
+use stead_model::Job;
+use stead_model::project::GIT_DATA_SUFFIX;
+use stead_plan::api::{Event, Undo};
+use stead_plan::point::{Image, Point};
+use stead_project::Record;
+use stead_project::draft::{self, Draft, Rejection, Session};
+use stead_sys::error::{Error, ErrorKind};
+use stead_sys::text::excerpt;
+
+use crate::history::{self, History};
+use crate::journal::COPY_PREFIX;
+use crate::{Changes, code, data};
+
+/// Returns the state that `undo` selects, and unless that is a backup, its version and its data.
+pub(crate) async fn draft(
+    cx: &Changes,
+    session: &Session,
+    record: &Record,
+    undo: &Undo,
+    expected_version: Option<u64>,
+) -> Result<(Event, Option<(Draft, Vec<Point>)>), Rejection> {
+    let mut history = History::read(cx, session, record).await?;
+    if let Some(error) = history.error.take().filter(|_| !undo.keeps_data) {
+        return Err(error.into());
+    }
+    let mut target = select(session, &history, &record.repeats(), undo).await?;
+    let Some(number) = target.version else { return Ok((target, None)) };
+    let mut points: Vec<Point> = history.since(number).cloned().collect();
+    let ran = points.first().filter(|it| it.version == number).map(|it| it.images.clone());
+    points.retain(|it| !undo.keeps_data && (!it.volumes.is_empty() || !it.shared.is_empty()));
+    target.data_time.take_if(|_| undo.keeps_data);
+    if target.data_time.is_none() && points.iter().any(|it| !it.volumes.is_empty()) {
+        return Ok((backup_of(session, &target, &points).await?, None));
+    }
+    if !session.is_management && points.iter().any(|it| !it.operation.starts_with(COPY_PREFIX)) {
+        return Err(
+            fail(ErrorKind::Denied, "Permission denied: only an Admin can undo a restore").into()
+        );
+    }
+    let today = draft::installed(record)?.unwrap_or_default();
+    let (mut draft, images);
+    if history.is_project {
+        images = ran.map_or_else(|| record.images(record.entry(number)?), Ok)?;
+        check_commit(record, number, &today.job, &points)?;
+        let note = format!(
+            "Undo to version {number}{}",
+            if points.is_empty() { "" } else { ", with its data" }
+        );
+        let edit = Edit { expected_version, revert_to: Some(number), note, ..Edit::default() };
+        draft = session.draft_undo(record, &edit, &images, !undo.has_old_access).await?;
+    } else {
+        let (state, key) = (session.store.0.state(), &session.key);
+        let mut job = state.job_version(key, number).map(|it| Job::clone(it)).unwrap_or_default();
+        stead_model::isolation::carry_over(&today.job, &mut job);
+        images = ran.unwrap_or_else(|| Image::all(&job));
+        let text = state.job_submission(key, number).map(|it| &**it);
+        draft = session.admit(&json!({ "Job": job, "Submission": text, "JobModifyIndex": today.job.job_modify_index })).await?;
+        // They describe the images that are replaced below.
+        draft.preview.warnings.clear();
+    }
+
+    if !undo.has_old_access {
+        stead_plan::access::keep(&today.job, &mut draft.version.job);
+        draft.version.keeps_access = true;
+        draft.preview.lines.retain(|it| it.subject != Subject::Login);
+    }
+    let has_same_images =
+        images.iter().all(|it| it.find_in(&today.images).is_some_and(|now| now.is_same(it)));
+    if history.is_project
+        && points.is_empty()
+        && has_same_images
+        && draft.preview.lines.iter().all(|it| it.effect == Effect::Unchanged)
+    {
+        let text = format!(
+            "version {number} has the same code and values, and an undo keeps today's access \
+             settings; hint: select an earlier version with -to, or pass -old-access"
+        );
+        return Err(fail(ErrorKind::Conflict, text).into());
+    }
+    draft.version.images = images;
+    let nodes = data::nodes(&session.store, &draft.version.job);
+    code::select_images(cx, &session.store, &mut draft.version, &today.images, nodes.first())
+        .await?;
+    Ok((target, Some((draft, points))))
+}
+
+async fn select(
+    session: &Session,
+    history: &History,
+    repeats: &[u64],
+    undo: &Undo,
+) -> NodeApiResult<Event> {
+    let (to, versions) = (undo.to.as_str(), &history.versions);
+    let mut found = if to.is_empty() {
+        previous(history, repeats)
+    } else {
+        versions.iter().find(|it| it.target() == to)
+    }
+    .cloned();
+    if found.is_none() && !to.is_empty() {
+        let backups = if undo.keeps_data { Vec::new() } else { history::backups(session).await };
+        found = match to.strip_prefix('@').and_then(|it| it.parse::<i64>().ok()) {
+            Some(time) => {
+                let has_data =
+                    |it: &&Event| !undo.keeps_data && it.data_time.is_some_and(|it| it <= time);
+                let newest = versions
+                    .iter()
+                    .rev()
+                    .chain(&backups)
+                    .filter(has_data)
+                    .max_by_key(|it| it.data_time);
+                newest
+                    .or_else(|| versions.iter().find(|it| it.time <= time && !it.has_failed))
+                    .cloned()
+            }
+            None => backups.into_iter().find(|it| to.len() >= 4 && it.backup.starts_with(to)),
+        };
+    }
+    let (name, wanted) = (
+        &session.key.id,
+        match to.chars().next() {
+            None => "earlier version".to_owned(),
+            Some('@') => "version or backup up to that time".to_owned(),
+            Some(_) => format!("version or backup `{}`", excerpt(to)),
+        },
+    );
+    let missing = || {
+        Error::invalid(format!("{name} has no {wanted}"))
+            .hint(format!("see `stead history {name}`"))
+    };
+    Ok(found.ok_or_else(missing)?)
+}
+
+/// Returns the version before the last change that has had an effect.
+fn previous<'a>(history: &'a History, repeats: &[u64]) -> Option<&'a Event> {
+    let mut rest = history.versions.as_slice();
+    loop {
+        rest = match rest {
+            [last, others @ ..] if last.version.is_some_and(|it| repeats.contains(&it)) => others,
+            // A rollback equals the version before the failed one.
+            [last, failed, others @ ..]
+                if failed.has_failed
+                    && failed.data_time.is_none()
+                    && matches!(last.author.as_str(), "stead" | "") =>
+            {
+                others
+            }
+            _ => return rest.iter().skip(1).find(|it| !it.has_failed || it.data_time.is_some()),
+        };
+    }
+}
+
+/// Returns the last backup of a version whose snapshot is gone.
+async fn backup_of(session: &Session, target: &Event, points: &[Point]) -> NodeApiResult<Event> {
+    let lifetime = target.time..points.first().map_or(0, |it| it.time / 1_000_000_000);
+    let found = history::backups(session)
+        .await
+        .into_iter()
+        .find(|it| !it.has_failed && lifetime.contains(&it.time));
+    let text =
+        format!("neither the trash nor a backup has the data of version {}", target.target());
+    Ok(found.ok_or_else(|| {
+        Error::conflict(text).hint("`stead history` shows the versions that have their data")
+    })?)
+}
+
+/// Fails unless the node has the files and the builds of the version's commit.
+fn check_commit(record: &Record, number: u64, job: &Job, points: &[Point]) -> NodeApiResult<()> {
+    let commit = record.commit_of(record.entry(number)?)?;
+    if commit.is_empty()
+        || record.entries().last().map(|it| record.commit_of(it)).transpose()?.as_ref()
+            == Some(&commit)
+    {
+        return Ok(());
+    }
+    let files = |entry| record.definition(entry).map(|it| it.files).ok();
+    let wanted = files(record.entry(number)?);
+    // The files in a writable mount return only with its data.
+    let volume = format!("{}{GIT_DATA_SUFFIX}", job.id);
+    let is_mixed = json!(job.task_groups).to_string().contains(&volume) && points.is_empty();
+    if !is_mixed && record.retained()?.into_iter().any(|it| files(it) == wanted) {
+        return Ok(());
+    }
+    let text = format!("version {number} needs the files of commit {commit:.8}");
+    Err(Error::conflict(text)
+        .hint(format!("run `stead git deploy -commit {commit:.8} {}`", job.id))
+        .into())
+}
