@@ -32,6 +32,8 @@ mod route;
 mod router;
 mod session;
 mod settings;
+#[cfg(test)]
+mod tests;
 
 pub use ingress_socket::ingress_routes;
 pub use router::mount;

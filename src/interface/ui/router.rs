@@ -94,7 +94,12 @@ async fn dispatch(ui: Arc<Ui>, request: Parts, body: Body) -> Response {
         (Handler::Action(handler), access, _) => {
             let result = async {
                 access?;
-                act(cx, route, handler, body).await
+                if route.is_public {
+                    return act(cx, route, handler, body).await;
+                }
+                // A confirmed action completes even if the user leaves the page.
+                let tasks = cx.ui.settings.tasks.clone();
+                tasks.persist("action", act(cx, route, handler, body)).await
             };
             return result.await.unwrap_or_else(|error| response::action_error(&error));
         }

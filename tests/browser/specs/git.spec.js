@@ -55,6 +55,14 @@ test("a push is deployed, and a broken one is explained", async ({ page, context
   const { Definition } = await api("/v1/project/pushed?reveal=true");
   expect(Definition).toMatchObject({ Values: { TITLE: "Hello" }, Domains: ["web=pushed.localhost"] });
 
+  commit(`${FILE}    cap_add: [NET_ADMIN]\n`, "Add a capability");
+  await button("Deploy now").click();
+  await expect(header).toContainText("Held", { timeout: 60_000 });
+  await check(page, "git-held");
+  await button("Deploy anyway").click();
+  await page.locator("#confirm-button").click();
+  await expect(header).toContainText("Deployed", { timeout: 60_000 });
+
   commit(`${FILE}    prots: []\n`, "Publish a port");
   await button("Deploy now").click();
   await expect(main).toContainText("Nothing was changed");

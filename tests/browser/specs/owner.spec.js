@@ -12,7 +12,7 @@ import { run } from "../support/cluster.js";
 import { open, ready } from "../support/crawl.js";
 import { startReceiver } from "../support/receiver.js";
 import { startRegistry } from "../support/registry.js";
-import { accept, check, download, PASSWORD } from "../support/steps.js";
+import { accept, check, confirmRisks, download, PASSWORD, settled } from "../support/steps.js";
 
 const DIR = process.env.STEAD_CLUSTER_DIR;
 const SESSION = `${DIR}/session.json`;
@@ -86,11 +86,13 @@ async function go(...names) {
   for (const [index, name] of names.entries()) await follow(link(name, index === 0 ? page : main()));
 }
 
+const apply = () => confirmRisks(page).then(follow).then(() => settled(page));
+
 async function planAndApply(name) {
   await button("Plan").click();
   await expect(button("Apply")).toBeVisible();
   await check(page, name);
-  await follow(button("Apply"));
+  await apply();
 }
 
 /** Requests a page of a subdomain over verified HTTPS. Resolves to the text, an error status, or the code of a failure. */
@@ -192,11 +194,11 @@ test("changes the domain", async () => {
   await button("Add a domain").click();
   await dialog().getByLabel("Domain").fill("store.example.com");
   await button("Plan").click();
-  await follow(button("Apply"));
+  await apply();
   await expect(row("store")).toContainText(/Points here.*Valid/);
   await check(page, "domains");
   await button("Remove", row("shop")).click();
-  await follow(button("Apply"));
+  await apply();
   await served("shop").toMatch(/^404$|TLS|CERT/);
   await served("store").toBe("Hello, visitor");
 });
@@ -219,10 +221,10 @@ test("sees why the app is down, and rolls its text and values back", async () =>
   await check(page, "down");
   await go("shop");
   await check(page, "down-project");
-  await tab("Versions");
-  await check(page, "versions");
-  await button("Revert", page.locator("#version-3")).click();
-  await follow(button("Apply"));
+  await tab("History");
+  await check(page, "history");
+  await button("Undo to here", page.locator("#version-3")).click();
+  await apply();
   await served("store").toBe("Hello, visitor");
   await hasState("Healthy");
 });

@@ -13,6 +13,7 @@ test("every page is accessible in both themes, and fits a phone", async ({ page,
   const starts = [
     ...["/ui/", "/ui/login", "/ui/welcome", "/ui/evaluations", `/ui/allocations/${alloc.ID}`],
     ...JOBS.map((id) => `/ui/jobs/${id}@default`),
+    "/ui/projects/recipes@default/versions",
   ];
   // These pages need a git server, so git.spec.js makes the same checks on them.
   const visited = new Set(["git/*", "git/*/deployments/*"]);

@@ -7,7 +7,7 @@ import { api, expect, logIn, post, secretOf, stead, test } from "../fixtures.js"
 import { loadBusybox } from "../support/cluster.js";
 import { open, ready } from "../support/crawl.js";
 import { serveDns } from "../support/dns.js";
-import { check } from "../support/steps.js";
+import { check, confirmRisks, settled } from "../support/steps.js";
 
 const [NAME, HOST] = ["shop", "shop.example.com"];
 const [PAGE, API] = [`/ui/projects/${NAME}@default`, `/v1/project/${NAME}`];
@@ -78,7 +78,7 @@ test("a project is set up to sleep, and woken", async ({ page, cleanup }) => {
 });
 
 test("a project is managed in the browser", async ({ page, context, cleanup }) => {
-  test.slow();
+  test.setTimeout(480_000);
   await loadBusybox();
   const records = await serveDns(cleanup);
   const exists = async () => (await api("/v1/projects")).some(({ Name }) => Name === NAME);
@@ -88,7 +88,7 @@ test("a project is managed in the browser", async ({ page, context, cleanup }) =
   const source = page.getByRole("textbox", { name: "Compose file" });
   const follow = (control) => Promise.all([page.waitForEvent("load"), control.click()]).then(() => ready(page));
   const tab = (name) => follow(header.getByRole("link", { name, exact: true }));
-  const apply = () => follow(button("Apply"));
+  const apply = () => confirmRisks(page).then(follow).then(() => settled(page));
   const confirmed = (control) => control.click().then(() => page.locator("#confirm-button").click());
 
   await test.step("is pasted with a plain domain", async () => {
@@ -188,7 +188,7 @@ test("a project is managed in the browser", async ({ page, context, cleanup }) =
     await button("Make a port public").click();
     await dialog.getByLabel("Port").fill("18098");
     await button("Plan").click();
-    await expect(button("Apply")).toBeVisible();
+    await confirmRisks(page);
     await api(API, { SetValues: { KEPT: "again" } }, "PUT");
     await button("Apply").click();
     await expect(dialog).toContainText("Nothing was applied");
@@ -196,17 +196,42 @@ test("a project is managed in the browser", async ({ page, context, cleanup }) =
     expect(await definition()).toMatchObject({ Domains: [`web:80=${HOST}`], Public: ["web:18098"] });
   });
 
-  await test.step("reverts its text and values together", async () => {
-    await tab("Versions");
+  await test.step("returns its text and values together", async () => {
+    await tab("History");
     await follow(page.getByRole("link", { name: "Version 4" }));
     await expect(page.locator("#changes ins")).toHaveText("# theirs");
-    await check(page, "versions");
-    await button("Revert", page.locator("#version-1")).click();
+    await check(page, "history");
+    await button("Undo to here", page.locator("#version-1")).click();
     await expect(dialog).toContainText("Value PASSWORD update");
+    await expect(dialog).not.toContainText("Public port web:18098 delete");
+    await dialog.getByLabel("old domains").check();
+    await button("Update the plan").click();
+    await expect(dialog).toContainText("Public port web:18098 delete");
     await apply();
     expect(await definition()).toMatchObject({ Files: { "compose.yaml": FILE }, Public: [] });
     await expect.poll(() => inWeb("env")).toContain("PASSWORD=tiger-lily");
     await expect(header.locator(".badge")).toHaveText("Healthy");
+  });
+
+  await test.step("confirms a risk, and undoes new code together with its data", async () => {
+    await tab("Compose");
+    await source.fill(FILE.replace("./data:", "./other:"));
+    await button("Plan").click();
+    await expect(plan.locator("input[name=risk]:invalid")).toHaveCount(1);
+    await check(page, "risk");
+    await expect(await confirmRisks(page)).toBeEnabled();
+    await source.fill(FILE.replace("echo serving", "touch /data/migrated"));
+    await button("Plan").click();
+    await expect(plan).toContainText(/A snapshot of .*New code starts in web/);
+    await apply();
+    await expect.poll(() => inWeb("ls", "/data")).toBe("migrated\n");
+    await tab("History");
+    await button("Undo the last change").click();
+    await expect(dialog).toContainText("Newer data is lost");
+    await check(page, "undo");
+    await apply();
+    expect((await definition()).Files).toEqual({ "compose.yaml": FILE });
+    await expect.poll(() => inWeb("ls", "/data")).toBe("");
   });
 
   await test.step("shows a viewer no secret and no enabled control", async () => {

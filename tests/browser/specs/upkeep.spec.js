@@ -63,7 +63,7 @@ test("the audit log has filters and pages, and a name reorders no sentence", asy
 test("a newer tag is applied safely, and the Compose file follows it and its undo", async ({ page, jobs, cleanup }) => {
   const registry = await startRegistry();
   cleanup(registry.close);
-  for (const tag of ["1.0", "2.0"]) registry.push(tag);
+  for (const tag of ["1.0", "1.1", "2.0"]) registry.push(tag);
   const text = (tag) => `# 1.0 stays here
 services:
   web:
@@ -83,15 +83,17 @@ volumes:
   await jobs.running("tagged");
   await open(page, "/ui/projects/tagged@default");
   await page.getByRole("button", { name: "Check for updates" }).click();
-  await expect(page.getByRole("button", { name: "Update to 2.0" })).toBeVisible();
+  await expect(page.getByRole("button", { name: "Update to" })).toHaveText(["Update to 1.1", "Update to 2.0"]);
   await check(page, "newer-tag");
-  await page.getByRole("button", { name: "Update to 2.0" }).click();
+  await page.getByRole("button", { name: "Update to 1.1" }).click();
   await page.locator("#confirm-button").click();
   await expect(page.locator("#last-update")).toContainText("Applied");
-  expect(await stored()).toBe(text("2.0"));
+  expect(await stored()).toBe(text("1.1"));
   expect((await api("/v1/project/tagged")).Notices).toEqual([]);
   await api("/v1/project/tagged", { SetValues: { UNUSED: "1" } });
-  expect(await image()).toContain(":2.0@sha256:");
+  expect(await image()).toContain(":1.1@sha256:");
+  await open(page, "/ui/projects/tagged@default/compose");
+  await expect(page.locator("#overrides")).toContainText(":1.1@");
 
   await stead(["job", "upgrade", "-rollback", "tagged"]);
   expect(await stored()).toBe(text("1.0"));

@@ -21,6 +21,17 @@ export async function check(page, name) {
   }
 }
 
+/** Waits for a plan, confirms its risks, and returns its button. */
+export async function confirmRisks(page) {
+  const apply = page.getByRole("button", { name: "Apply", exact: true });
+  await expect(apply).toBeVisible();
+  for (const risk of await page.locator("input[name=risk]:visible").all()) await risk.check();
+  return apply;
+}
+
+/** Waits until the project's page shows no change in progress. */
+export const settled = (page) => expect(page.getByText("A change is in progress")).toBeHidden({ timeout: 120_000 });
+
 /** Follows a link to a file, and returns the file's text. */
 export async function download(page, name) {
   const [file] = await Promise.all([page.waitForEvent("download"), page.getByRole("link", { name, exact: true }).click()]);

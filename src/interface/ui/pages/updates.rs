@@ -1,13 +1,16 @@
 //! Image updates: the images of all jobs with their available updates, and the update history.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use maud::{Markup, html};
+use serde_json::Value;
 use stead_api_client::v1;
 use stead_compose::calls;
 use stead_compose::record::{Source, Summary};
 use stead_model::acl::{Capability, Permission};
-use stead_view::{ImageStatus, UpdateRequest, UpdateRun, short_image};
+use stead_model::image_pin::ImageName;
+use stead_view::{ImageStatus, ImageUpdates, UpdateRequest, UpdateRun, short_image};
 
 use super::cluster;
 use super::jobs::placement::prose;
@@ -28,8 +31,16 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 const MAX_HISTORY: usize = 50;
 const EXAMPLE: &str = "meta {\n  stead_auto_update = \"digest\"\n}";
 
+/// Returns the updates of a job or of all jobs, and each image's newest tag of its major version.
+async fn read(cx: &Context, namespace: &str, id: &str) -> Result<(ImageUpdates, Value)> {
+    let call = v1::updates().given(&[("namespace", namespace), ("job", id)]);
+    let response = cx.api.call(call.json()).await?;
+    let minor_tags = response["MinorTags"].clone();
+    Ok((crate::api::decode(response)?, minor_tags))
+}
+
 async fn show(cx: &Context) -> Result<Page> {
-    let mut all = cx.api.call(v1::updates().namespace("*")).await?;
+    let (mut all, minor_tags) = read(cx, "*", "").await?;
     let page = Page::new(Section::UPDATES, "Updates")
         .subtitle(html! { span { "Newer images for your jobs" } })
         .refresh(REFRESH_INTERVAL);
@@ -45,9 +56,10 @@ async fn show(cx: &Context) -> Result<Page> {
         th.end { span.visually-hidden { "Actions" } }
     };
     let projects = projects(cx, shown).await;
-    let rows = html! { @for image in shown { (image_row(cx, image, &projects)) } };
+    let rows = html! { @for image in shown { (image_row(cx, image, &projects, &minor_tags)) } };
     let running = all.history.iter().filter(|run| run.status == UpdateRun::RUNNING);
     Ok(page.actions(html! { (check.allowed(may_check)) }).body(html! {
+        (held(cx, &all))
         @for run in running.take(MAX_HISTORY) {
             @let title = format!("Updating {}", cluster::name(&run.job_id));
             (notice(Tone::Info, &title, &html! { p { (sentence(&run.explanation)) } }))
@@ -75,10 +87,40 @@ async fn check(cx: &Context) -> Result<Outcome> {
 }
 
 async fn apply(cx: &Context) -> Result<Outcome> {
-    let fields = ["namespace", "image", "tag"].map(|name| (name, cx.form.get(name)));
+    let fields = ["namespace", "image", "tag", "accept"].map(|name| (name, cx.form.get(name)));
     let request = UpdateRequest { job_id: cx.form.get("job").to_owned() };
     let run = cx.api.call(v1::apply_update().given(&fields).body(&request)).await?;
+    if run.status == UpdateRun::HELD {
+        return Err(
+            UiError::invalid("The update waits for your confirmation.").hint(run.explanation)
+        );
+    }
     Ok(Outcome::done(format!("Started the update of {}", cluster::name(&run.job_id))))
+}
+
+/// Returns the risks of each update that waits for a confirmation, and the button for that.
+fn held(cx: &Context, all: &ImageUpdates) -> Markup {
+    let render = |run: &UpdateRun| {
+        let change = run.changes.first()?;
+        let (from, to) = (ImageName::parse(&change.from)?, ImageName::parse(&change.to)?);
+        let image = all.images.iter().find(|it| {
+            (&it.namespace, &it.job_id, &it.task) == (&run.namespace, &run.job_id, &change.task)
+                && it.image == from.with(from.tag, "")
+        })?;
+        let name = cluster::name(&run.job_id);
+        let mut accept = job_action(cx, image, "Update anyway", "/ui/updates/apply")
+            .field("accept", true)
+            .destructive(format!("Update {name} with these risks?"), &run.explanation);
+        if to.tag != from.tag && image.available != to.with(to.tag, "") {
+            accept = accept.field("image", &image.image).field("tag", to.tag);
+        }
+        let body = html! { @for line in run.explanation.lines() { p { (sentence(line)) } } .buttons { (accept) } };
+        let title = format!("The update of {name} to {} waits for your confirmation", to.tag);
+        Some(notice(Tone::Warning, &title, &body))
+    };
+    let mut jobs = BTreeSet::new();
+    let latest = all.history.iter().filter(|&run| jobs.insert((&run.namespace, &run.job_id)));
+    html! { @for one in latest.filter(|run| run.status == UpdateRun::HELD).filter_map(render) { (one) } }
 }
 
 fn opt_in() -> Markup {
@@ -139,17 +181,26 @@ async fn projects(cx: &Context, images: &[ImageStatus]) -> Vec<Summary> {
     cx.api.call(calls::projects().namespace("*")).await.unwrap_or_default()
 }
 
-/// Offers the tag beyond those that the task follows, or names the place to change it.
-fn newer_tag(cx: &Context, image: &ImageStatus, projects: &[Summary]) -> Markup {
+/// Offers the tags beyond those that the task follows, or names the place to change them. The one
+/// within the major version comes first.
+fn newer_tag(
+    cx: &Context,
+    image: &ImageStatus,
+    projects: &[Summary],
+    minor_tags: &Value,
+) -> Markup {
     if image.newest_tag.is_empty() || image.status == ImageStatus::UPDATING {
         return Markup::default();
     }
-    let tag = format::truncate(&image.newest_tag, 40);
+    let is_other =
+        |tag: &&str| *tag != image.newest_tag && !image.available.ends_with(&format!(":{tag}"));
+    let minor = minor_tags[&image.image].as_str().filter(is_other);
+    let tags: Vec<&str> = minor.into_iter().chain([image.newest_tag.as_str()]).collect();
     let is_own = |it: &&Summary| it.namespace == image.namespace && it.name == image.job_id;
     let file = match projects.iter().find(is_own).map(|project| &project.source) {
         Some(Source::Directory { path: place } | Source::Git { url: place, .. }) => {
             return html! {
-                small { "Newest tag: " (tag) ". Change it in the Compose file in " (cluster::mono(place)) "." }
+                small { "Newest tag: " (format::truncate(&tags.join(", then "), 90)) ". Change it in the Compose file in " (cluster::mono(place)) "." }
             };
         }
         Some(_) => "The Compose file gets the new tag.",
@@ -160,18 +211,21 @@ fn newer_tag(cx: &Context, image: &ImageStatus, projects: &[Summary]) -> Markup 
          publisher and version are updated too. {file} If the app does not become healthy, the \
          previous images and any snapshot of its volumes are restored."
     );
-    let action = job_action(cx, image, &format!("Update to {tag}"), "/ui/updates/apply")
-        .field("image", &image.image)
-        .field("tag", &image.newest_tag)
-        .confirm(format!("Update {} to {tag}?", cluster::name(&image.task)), text);
-    html! { " " (action) }
+    let action = |tag: &str| {
+        let short = format::truncate(tag, 40);
+        job_action(cx, image, &format!("Update to {short}"), "/ui/updates/apply")
+            .field("image", &image.image)
+            .field("tag", tag)
+            .confirm(format!("Update {} to {short}?", cluster::name(&image.task)), &text)
+    };
+    html! { @for tag in tags { " " (action(tag)) } }
 }
 
-/// Returns the card with one job's images and their updates. It is empty if the job has none.
-pub(super) async fn card(cx: &Context, namespace: &str, id: &str) -> Markup {
-    let call = v1::updates().given(&[("namespace", namespace), ("job", id)]);
-    let all = cx.api.call(call).await.unwrap_or_default();
-    let Some(first) = all.images.first() else { return Markup::default() };
+/// Returns the notice about one job's held update, and the card with its images and their updates.
+/// Both are empty if the job has no image.
+pub(super) async fn card(cx: &Context, namespace: &str, id: &str) -> (Markup, Markup) {
+    let (all, minor_tags) = read(cx, namespace, id).await.unwrap_or_default();
+    let Some(first) = all.images.first() else { return Default::default() };
     let projects = projects(cx, &all.images).await;
     let rows = html! {
         @for image in &all.images {
@@ -181,7 +235,7 @@ pub(super) async fn card(cx: &Context, namespace: &str, id: &str) -> Markup {
                     (image_badge(image))
                     @if !image.explanation.is_empty() { small { (sentence(&image.explanation)) } }
                     @if image.has_update() { small { "Update: " (available(image)) } (apply_button(cx, image)) }
-                    (newer_tag(cx, image, &projects))
+                    (newer_tag(cx, image, &projects, &minor_tags))
                 }
             }
         }
@@ -197,7 +251,7 @@ pub(super) async fn card(cx: &Context, namespace: &str, id: &str) -> Markup {
     };
     let check = job_action(cx, first, "Check for updates", "/ui/updates/check");
     let head = html! { th { "Image" } th { "Status" } };
-    card_with("Updates", &html! { (check) }, &table("Images", &head, &rows))
+    (held(cx, &all), card_with("Updates", &html! { (check) }, &table("Images", &head, &rows)))
 }
 
 fn apply_button(cx: &Context, image: &ImageStatus) -> Action {
@@ -218,7 +272,12 @@ fn buttons(cx: &Context, image: &ImageStatus) -> Markup {
     }
 }
 
-fn image_row(cx: &Context, image: &ImageStatus, projects: &[Summary]) -> Markup {
+fn image_row(
+    cx: &Context,
+    image: &ImageStatus,
+    projects: &[Summary],
+    minor_tags: &Value,
+) -> Markup {
     html! {
         tr id={ "image-" (image.namespace) "/" (image.job_id) "/" (image.group) "/" (image.task) } {
             td.cluster-name { (job(&image.namespace, &image.job_id)) small { (cluster::name(&image.task)) } }
@@ -230,7 +289,7 @@ fn image_row(cx: &Context, image: &ImageStatus, projects: &[Summary]) -> Markup 
                 (image_badge(image))
                 @if !image.explanation.is_empty() { small { (sentence(&image.explanation)) } }
                 @if image.apply_after.0 > cx.now { small { "Due " (format::ago(image.apply_after.0, cx.now)) } }
-                (newer_tag(cx, image, projects))
+                (newer_tag(cx, image, projects, minor_tags))
             }
             td.optional {
                 @match image.mode.as_str() { "auto" => { "Automatic" } "notify" => { "Notify" } _ => { "Manual" } }
@@ -247,6 +306,7 @@ fn run_badge(status: &str) -> Markup {
         UpdateRun::RUNNING => badge(Tone::Info, "Updating"),
         UpdateRun::APPLIED => badge(Tone::Good, "Applied"),
         UpdateRun::ROLLED_BACK => badge(Tone::Warning, "Rolled back"),
+        UpdateRun::HELD => badge(Tone::Warning, "Held"),
         UpdateRun::FAILED => badge(Tone::Bad, "Failed"),
         other => badge(Tone::Neutral, &format::capitalize(other)),
     }

@@ -42,7 +42,7 @@ export function mount(form) {
  */
 function trackPlan(form) {
   const plan = find(form, "#plan", HTMLElement);
-  const fields = "textarea, select, input[type=text], input:checked";
+  const fields = "textarea, select, input[type=text], input:checked:not([name=risk])";
   const read = () => JSON.stringify([...form.querySelectorAll(fields)].map((field) => Reflect.get(field, "value")));
   let submitted = read();
   let planned = submitted;

@@ -121,7 +121,7 @@ fn form(source: &Source, fields: &Markup, placeholder: &Markup, is_allowed: bool
 
 pub(crate) fn plan_button(is_allowed: bool) -> Markup {
     html! {
-        button #plan-button.button.primary.end aria-keyshortcuts="Control+Enter" disabled[!is_allowed]
+        button #plan-button.button.primary.end formnovalidate aria-keyshortcuts="Control+Enter" disabled[!is_allowed]
             title=(if is_allowed { "Ctrl+Enter" } else { "Your token does not allow this" }) {
             (Icon::EYE) "Plan"
         }

@@ -45,7 +45,7 @@ fn status(status: &str) -> Markup {
         Deployment::DEPLOYED => Tone::Good,
         Deployment::DEPLOYING | Repository::CHECKING => Tone::Info,
         Deployment::FAILED => Tone::Bad,
-        Repository::BLOCKED => Tone::Warning,
+        Repository::BLOCKED | Deployment::HELD => Tone::Warning,
         _ => Tone::Neutral,
     };
     badge(tone, &format::capitalize(status))
@@ -83,12 +83,12 @@ async fn list(cx: &Context) -> Result<Page> {
     Ok(page.refresh(REFRESH_INTERVAL).actions(add).body(table("Repositories", &head, &rows)))
 }
 
-/// Returns the card on the overview of a project from git.
-pub(super) async fn project_card(cx: &Context, view: &View) -> Markup {
-    let Source::Git { repository, .. } = &view.summary.source else { return Markup::default() };
+/// Returns the notice about a held commit, and the card, for the overview of a project from git.
+pub(super) async fn project_card(cx: &Context, view: &View) -> (Markup, Markup) {
+    let Source::Git { repository, .. } = &view.summary.source else { return Default::default() };
     let call = v1::repository(repository).namespace(&view.summary.namespace);
     let Ok(Some(found)) = cx.api.optional(call).await else {
-        return Markup::default();
+        return Default::default();
     };
     let last =
         found.deployments.first().map(|it| html! { (commit(&it.commit)) ", " (started(cx, it)) });
@@ -97,5 +97,6 @@ pub(super) async fn project_card(cx: &Context, view: &View) -> Markup {
         ("Current commit", commit(&found.current_commit)),
         ("Last deployment", last.unwrap_or_default()),
     ];
-    card_with("Git", &html! { a href=(url(&found)) { "Deployments" } }, &facts(&rows))
+    let card = card_with("Git", &html! { a href=(url(&found)) { "Deployments" } }, &facts(&rows));
+    (repository::held(cx, &found).unwrap_or_default(), card)
 }

@@ -41,6 +41,22 @@ fn outcome(deployment: &Deployment, more: &Markup) -> Markup {
     }
 }
 
+fn held_deployment(it: &Repository) -> Option<&Deployment> {
+    it.deployments.first().filter(|last| last.status == Deployment::HELD)
+}
+
+/// Returns the risks of the commit that waits for a confirmation, and the button for that.
+pub(super) fn held(cx: &Context, it: &Repository) -> Option<Markup> {
+    let last = held_deployment(it)?;
+    let id = short_commit(&last.commit);
+    let accept = Action::new("Deploy anyway", url(it) + "/deploy")
+        .field("held", last.number)
+        .destructive(format!("Deploy commit {id} with these risks?"), &last.message)
+        .allowed(may_deploy(cx));
+    let body = html! { (paragraphs(&last.message)) .buttons { (accept.small()) } };
+    Some(notice(Tone::Warning, &format!("Commit {id} waits for your confirmation"), &body))
+}
+
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let it = cx.api.call(at(cx.namespaced(), v1::repository)).await?;
     let (base, is_allowed) = (url(&it), may_deploy(cx));
@@ -63,7 +79,9 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let key = html! { p.muted { "Add this key to the repository's deploy keys, with read access." } (command(&it.deploy_key)) };
     let body = html! {
         @if !it.problem.is_empty() { (notice(Tone::Warning, "New commits are not deployed", &html! { p { (ingress::message(&it.problem)) } })) }
-        @if let Some(last) = it.deployments.first() {
+        @if let Some(held) = held(cx, &it) {
+            (held)
+        } @else if let Some(last) = it.deployments.first() {
             (outcome(last, &html! { p { a href={ (base) "/deployments/" (last.number) } { "Open the log" } } }))
         }
         @if !it.warnings.is_empty() { (notice(Tone::Neutral, "Check the settings", &html! { @for text in &it.warnings { p { (ingress::message(text)) } } })) }
@@ -189,7 +207,16 @@ pub(super) async fn act(cx: &Context) -> Result<Outcome> {
         _ => return Err(UiError::not_found("This agent does not know the action.")),
     };
     let commit = cx.form.get("commit");
-    let it = cx.api.call(at(cx.namespaced(), route).given(&[("commit", commit)])).await?;
+    let mut call = at(cx.namespaced(), route).given(&[("commit", commit)]);
+    if let Ok(number) = cx.form.get("held").parse::<u64>() {
+        let it = cx.api.call(at(cx.namespaced(), v1::repository)).await?;
+        if held_deployment(&it).is_none_or(|last| last.number != number) {
+            return Err(UiError::invalid("This commit no longer waits.")
+                .hint("Review the newest deployment."));
+        }
+        call = call.with("accept", "true");
+    }
+    let it = cx.api.call(call).await?;
     Ok(if commit.is_empty() {
         Outcome::done(message)
     } else {

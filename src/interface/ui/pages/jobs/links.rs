@@ -15,25 +15,31 @@ pub(crate) struct Link {
 
 /// Returns the routed addresses, then the `ui` block's links that lead elsewhere.
 pub(crate) fn links(job: &JobReport) -> Vec<Link> {
-    with_ingress(job, &IngressStatus::default())
+    with_written(job, routed(&job.router_tags))
 }
 
-/// Like [`links`], with the URLs of the job's routes in `ingress`. They replace those derived from
-/// Traefik's tags, which lack the entry point's port.
+/// Like [`links`], with only the addresses that are served. The job's routes in `ingress` replace
+/// those derived from Traefik's tags, which lack the entry point's port.
 pub(crate) fn with_ingress(job: &JobReport, ingress: &IngressStatus) -> Vec<Link> {
+    let own =
+        || ingress.routes.iter().filter(|it| it.namespace == job.namespace && it.job_id == job.id);
+    // Another proxy may serve the tags, once the version that has them runs.
+    if own().next().is_none() && job.count("running") > job.outdated {
+        return links(job);
+    }
+    let served = own().filter(|route| route.is_ready()).flat_map(|route| &route.urls).map(|url| {
+        let label = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
+        Link { label: label.to_owned(), url: url.clone() }
+    });
+    with_written(job, served.collect())
+}
+
+fn with_written(job: &JobReport, mut links: Vec<Link>) -> Vec<Link> {
     let written = job.links.iter().map(|it| Link { label: it.label.clone(), url: it.url.clone() });
     let target = |link: &Link| {
         let rest = link.url.split_once("://").map_or(link.url.as_str(), |(_, rest)| rest);
         rest.trim_end_matches('/').to_owned()
     };
-    let served = ingress.urls_of(&job.namespace, &job.id).into_iter().map(|url| {
-        let label = url.split_once("://").map_or(url, |(_, rest)| rest);
-        Link { label: label.to_owned(), url: url.to_owned() }
-    });
-    let mut links: Vec<Link> = served.collect();
-    if links.is_empty() {
-        links = routed(&job.router_tags);
-    }
     // Of an HTTP and an HTTPS router for one host, the first only redirects.
     links.sort_by_key(|link| !link.url.starts_with("https:"));
     let mut distinct: Vec<Link> = Vec::new();
@@ -92,6 +98,7 @@ mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
     use stead_model::job::JobUiLink;
+    use stead_view::IngressRoute;
 
     use super::*;
 
@@ -115,6 +122,20 @@ mod tests {
         let expected =
             ["https://a.example/app", "http://b.example", "http://c.example", "http://d.example"];
         assert_eq!(urls(&job), expected);
+    }
+
+    #[test]
+    fn only_a_served_route_has_a_link() {
+        let mut job = job(&["a.rule=Host(`a.example`)"]);
+        assert!(with_ingress(&job, &IngressStatus::default()).is_empty());
+        job.counts.insert("running".to_owned(), 1);
+        assert_eq!(with_ingress(&job, &IngressStatus::default()).len(), 1);
+        for (status, count) in [("ready", 1), ("sleeping", 1), ("unavailable", 0), ("failed", 0)] {
+            let (status, urls) = (status.to_owned(), vec!["https://a.example".to_owned()]);
+            let routes = vec![IngressRoute { status, urls, ..IngressRoute::default() }];
+            let ingress = IngressStatus { routes, ..IngressStatus::default() };
+            assert_eq!(with_ingress(&job, &ingress).len(), count);
+        }
     }
 
     #[test]

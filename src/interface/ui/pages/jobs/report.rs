@@ -46,7 +46,7 @@ impl Assessed {
         Self { job, health, is_partial: false, is_project: true }
     }
 
-    /// Assesses the job as a project. Links lead to its tabs, where a revert also restores values.
+    /// Assesses the job as a project. Links lead to its tabs, where an undo also restores values.
     pub(crate) fn mark_as_project(&mut self, now: i64) {
         if !self.is_partial && !self.is_project {
             self.health = health::assess_as(&self.job, true, now);
@@ -57,7 +57,7 @@ impl Assessed {
             let Remedy::Link { url, .. } = remedy else { continue };
             match url.strip_prefix(&job) {
                 Some("/edit") => *url = format!("{project}/compose"),
-                Some("/versions") => *url = format!("{project}/versions"),
+                Some("/versions") => *url = format!("{project}/history"),
                 _ => {}
             }
         }

@@ -34,7 +34,7 @@ pub(crate) async fn wake_button(cx: &Context, job: &JobReport) -> Markup {
 
 pub(super) async fn wake(cx: &Context) -> Result<Outcome> {
     cx.api.call(for_job(cx, v1::wake())).await?;
-    Ok(Outcome::done(format!("{} is awake.", quoted(cx))))
+    Ok(Outcome::done(format!("Waking {}.", quoted(cx))))
 }
 
 pub(super) async fn sleep(cx: &Context) -> Result<Outcome> {

@@ -47,6 +47,8 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         page = page.refresh(COUNTDOWN_INTERVAL);
     }
     let problems = problems(cx, &assessed).await;
+    let (held_update, _) = crate::pages::updates::card(cx, namespace, id).await;
+    let problems = html! { (held_update) (problems) };
     if frame::is_parent(&job) {
         let (figures, history, nodes) = runs::parts(cx, &job, &assessed.job).await?;
         let usage = usage(cx, &job, &nodes.iter().map(String::as_str).collect::<Vec<_>>()).await;

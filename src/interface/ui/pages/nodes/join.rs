@@ -1,5 +1,7 @@
 //! The steps to add a node, and the join tokens for new nodes and servers.
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 use serde_json::json;
 use stead_api_client::v1;
@@ -26,6 +28,8 @@ pub(in crate::pages) struct Listener {
     pub(in crate::pages) is_open: bool,
     /// `None` unless the caller is an admin.
     status: Option<JoinListener>,
+    /// The result of [`operations`], unless the listener is open.
+    operations: String,
 }
 
 impl Listener {
@@ -33,7 +37,9 @@ impl Listener {
     pub(in crate::pages) async fn read(cx: &Context, has_other_agents: bool) -> Self {
         let status = cx.api.unwatched().call(v1::join_listener()).await.ok();
         let is_open = has_other_agents || status.as_ref().is_some_and(|it| !it.address.is_empty());
-        Self { is_open, status }
+        let operations =
+            if is_open { String::new() } else { operations(cx).await.unwrap_or_default() };
+        Self { is_open, status, operations }
     }
 
     pub(in crate::pages) fn step(&self, current: usize) -> Markup {
@@ -42,7 +48,7 @@ impl Listener {
                 p.muted { "The server accepts other hosts, over mutual TLS." }
             } @else if let Some(status) = &self.status {
                 p.muted { "Choose the address at which the new host reaches this server. Prefer a private network or a VPN." }
-                .buttons { @for address in &status.candidates { (listen_button(address, status.port)) } }
+                .buttons { @for address in &status.candidates { (listen_button(address, status.port, &self.operations)) } }
                 @if status.candidates.is_empty() { p { "This server has no network address." } }
             } @else {
                 p.muted { "Only an admin can add a host." }
@@ -52,7 +58,20 @@ impl Listener {
     }
 }
 
-fn listen_button(candidate: &JoinAddress, port: u16) -> Action {
+/// Names the operations that a restart of the agent would interrupt. Empty if there are none.
+async fn operations(cx: &Context) -> Result<String> {
+    let all = cx.api.optional(v1::operations()).await?.unwrap_or_default();
+    let mut names: BTreeSet<String> =
+        all.iter().map(|it| format!("{} {:.8}", it.kind, it.id)).collect();
+    // The request fails if there has been no backup.
+    let backup = cx.api.call(v1::backup_operation()).await.unwrap_or_default();
+    if backup.status == "running" {
+        names.insert(format!("{} {:.8}", backup.kind, backup.id));
+    }
+    Ok(Vec::from_iter(names).join(", "))
+}
+
+fn listen_button(candidate: &JoinAddress, port: u16, operations: &str) -> Action {
     let JoinAddress { address, interface, is_public } = candidate;
     let (kind, reach) =
         if *is_public { ("public", "the internet") } else { ("private", "that network") };
@@ -61,14 +80,27 @@ fn listen_button(candidate: &JoinAddress, port: u16) -> Action {
          admitted. Once one has joined, the encrypted network between the nodes opens its UDP port \
          on all addresses. stead restarts, which takes a few seconds. Your apps keep running."
     );
-    Action::new(format!("Use {address} ({kind})"), "/ui/nodes/listen")
+    let action = Action::new(format!("Use {address} ({kind})"), "/ui/nodes/listen")
         .field("address", address)
-        .field("kind", kind)
-        .confirm(format!("Accept other hosts at {address}?"), text)
+        .field("kind", kind);
+    if operations.is_empty() {
+        return action.confirm(format!("Accept other hosts at {address}?"), text);
+    }
+    action.field("interrupts", operations).destructive(
+        format!("Interrupt the running {operations}?"),
+        format!("It is safer to wait until that has finished. {text}"),
+    )
 }
 
 pub(super) async fn listen(cx: &Context) -> Result<Outcome> {
     let (address, is_public) = (cx.form.get("address"), cx.form.get("kind") == "public");
+    let running = operations(cx).await?;
+    if !running.is_empty() && running != cx.form.get("interrupts") {
+        return Err(UiError::invalid(format!("A restart would interrupt the running {running}."))
+            .hint(
+                "Wait until that has finished, or reload the page to confirm the interruption.",
+            ));
+    }
     let request = json!({ "Address": address, "AllowPublic": is_public });
     cx.api.call(v1::set_join_listener().body(&request)).await?;
     Ok(Outcome::done("Saved. The server is restarting."))

@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 use stead_api_client::v1;
-use stead_view::IngressStatus;
 use stead_view::status::JobStatus;
+use stead_view::{Allocation, IngressStatus, JobReport};
 
 use crate::context::Context;
 use crate::graph::{self, Recent, Trend};
@@ -47,12 +47,30 @@ pub(super) async fn cards(
                 h2 { "Apps" }
                 @if total > MAX_CARDS { a href="/ui/jobs" { "View all " (total) } }
             }
-            #apps.apps { @for one in &apps { (card(one, &ports(one), routes, recent)) } }
+            #apps.apps { @for one in &apps { (card(one, running_image(&one.job, &allocs), &ports(one), routes, recent)) } }
         }
     }
 }
 
-fn card(one: &Assessed, ports: &[Address], routes: &IngressStatus, recent: &Recent) -> Markup {
+/// Returns the job's image, or that of an older version which still runs in its place.
+fn running_image<'a>(job: &'a JobReport, allocs: &'a [Allocation]) -> &'a str {
+    let mut images = Vec::new();
+    for alloc in
+        allocs.iter().filter(|it| job.outdated > 0 && job.sample_alloc_ids.contains(&it.id))
+    {
+        let groups = alloc.job.task_groups.iter().filter(|it| it.name == alloc.task_group);
+        images.extend(groups.flat_map(|it| &it.tasks).filter_map(|it| it.config["image"].as_str()));
+    }
+    images.into_iter().min_by_key(|image| *image != job.image).unwrap_or(&job.image)
+}
+
+fn card(
+    one: &Assessed,
+    image: &str,
+    ports: &[Address],
+    routes: &IngressStatus,
+    recent: &Recent,
+) -> Markup {
     let job = &one.job;
     let links = if one.health.tone == Tone::Neutral {
         Vec::new()
@@ -75,7 +93,7 @@ fn card(one: &Assessed, ports: &[Address], routes: &IngressStatus, recent: &Rece
                 (one.health.badge())
             }
             p.app-facts {
-                span.mono.truncate { (format::truncate(job.image.split('@').next().unwrap_or_default(), 100)) }
+                span.mono.truncate { (format::truncate(image.split('@').next().unwrap_or_default(), 100)) }
                 span.nowrap { (one.progress()) }
             }
             .app-addresses {

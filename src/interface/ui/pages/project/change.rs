@@ -2,14 +2,16 @@
 //!
 //! ```text
 //! Plan ──▶ the plan, with the edit's digest (`planned`) and the project's version (`index`)
-//! Apply ─▶ both the same? ──yes──▶ a new version
-//!                         ──no───▶ a new plan
+//! Apply ─▶ both the same, and each `risk` confirmed? ──yes──▶ the change starts
+//!                                                    ──no───▶ a new plan
 //! ```
 
 use maud::{Markup, html};
 use serde_json::json;
-use stead_compose::calls;
+use stead_api_client::Call;
 use stead_compose::record::{Definition, Edit, Summary, View};
+use stead_plan::api::{self, Plan, Progress, Request, Status};
+use stead_plan::risk::Consent;
 
 use super::{explained, may_submit, plan, read_version};
 use crate::context::Context;
@@ -44,57 +46,131 @@ pub(super) fn dialog() -> Markup {
 }
 
 impl Change<'_> {
-    pub(super) async fn submit(mut self, cx: &Context) -> Result<Outcome> {
-        let Summary { namespace, name, version, .. } = self.project;
-        self.edit.expected_version = Some(version.number);
-        let body = json!(self.edit);
-        let planned = digest(&json!([namespace, name, body]).to_string());
-        let path = cx.path.trim_end_matches("/apply");
-        let is_apply = path != cx.path;
-        if is_apply && cx.form.get("planned") == planned {
-            let call = calls::edit_project(name).namespace(namespace).body(&body);
-            let applied = cx.api.call(call).await.map_err(explained)?;
-            let message = format!("Applied version {} of “{name}”.", applied.version);
-            return Ok(Outcome::done(message).then_go(link::project(namespace, name) + self.next));
+    pub(super) async fn submit(self, cx: &Context) -> Result<Outcome> {
+        let proposal =
+            Proposal::new(self.project, Request { edit: self.edit, ..Request::default() });
+        if let Some(started) = proposal.start(cx, self.next).await? {
+            return Ok(started);
         }
-        let call = calls::plan_project(name).namespace(namespace).body(&body);
-        let preview = cx.api.call(call).await.map_err(explained)?;
-        let is_allowed = may_submit(cx, namespace);
-        let apply = html! {
-            input type="hidden" name="planned" value=(planned);
-            input type="hidden" name="index" value=(version.number);
-            input type="hidden" name="replaces" value=(cx.form.get("replaces"));
-            button #apply.button.primary formaction={ (path) "/apply" } disabled[!is_allowed]
-                title=[(!is_allowed).then_some("Your token does not allow this")] { (Icon::PLAY) "Apply" }
-        };
-        let title = format!("{} {name}", if version.number == 0 { "Create" } else { "Update" });
-        let is_current = cx.form.get("index") == version.number.to_string();
+        let plan = proposal.plan(cx).await?;
+        let verb = if self.project.version.number == 0 { "Create" } else { "Update" };
         let shown = html! {
-            @if is_apply {
-                (notice(Tone::Warning, "Nothing was applied", &html! {
-                    p { "The " (if is_current { "form" } else { "project" }) " changed after the plan. This is the new plan." }
-                }))
-            }
-            (plan::beside_editor(&title, &preview, &apply, self.editors))
-            @if preview.errors.is_empty() { (self.details) }
+            (proposal.render(cx, &format!("{verb} {}", self.project.name), &plan, self.editors))
+            @if plan.preview.errors.is_empty() { (self.details) }
         };
         if !self.editors.is_empty() {
             return Ok(Outcome::show(shown));
         }
         // An error keeps the user's own dialog open.
-        if let Some(error) = preview.errors.first() {
+        if let Some(error) = plan.preview.errors.first() {
             return Err(UiError::invalid(plan::problem(error, &[]).message));
         }
         let is_input =
-            |(name, _): &(&str, &str)| !matches!(*name, "planned" | "index" | "replaces");
-        Ok(Outcome::show(html! {
-            form method="post" action=(path) data-target=(DIALOG) {
+            |(name, _): &(&str, &str)| !matches!(*name, "planned" | "index" | "replaces" | "risk");
+        Ok(in_dialog(
+            cx,
+            &html! {
                 @for (name, value) in cx.form.iter().filter(is_input) { input type="hidden" name=(name) value=(value); }
-                .form-error role="alert" {}
                 (shown)
-                .buttons { button.button type="button" data-close { "Cancel" } }
+            },
+        ))
+    }
+}
+
+/// Shows a plan and its fields in the [`dialog`].
+pub(super) fn in_dialog(cx: &Context, body: &Markup) -> Outcome {
+    Outcome::show(html! {
+        form method="post" action=(plan_path(cx)) data-target=(DIALOG) {
+            .form-error role="alert" {}
+            (body)
+            .buttons { button.button type="button" data-close { "Cancel" } }
+        }
+    })
+}
+
+fn plan_path(cx: &Context) -> &str {
+    cx.path.trim_end_matches("/apply")
+}
+
+/// The request of an edit or an undo, for one version of a project.
+pub(super) struct Proposal<'a> {
+    project: &'a Summary,
+    request: Request,
+    digest: String,
+}
+
+impl<'a> Proposal<'a> {
+    pub(super) fn new(project: &'a Summary, mut request: Request) -> Self {
+        request.edit.expected_version = Some(project.version.number);
+        let digest = digest(&json!([project.namespace, project.name, request]).to_string());
+        Self { project, request, digest }
+    }
+
+    fn call<T>(&self, cx: &Context, call: Call<T>) -> Call<T> {
+        let consent = Consent::Given(cx.form.all("risk").map(str::to_owned).collect());
+        let request = Request { consent, ..self.request.clone() };
+        call.with("job", &self.project.name).namespace(&self.project.namespace).body(&request)
+    }
+
+    /// Starts the change if the form confirms it. `next` is the tab that opens if it ends at once.
+    pub(super) async fn start(&self, cx: &Context, next: &str) -> Result<Option<Outcome>> {
+        if plan_path(cx) == cx.path || cx.form.get("planned") != self.digest {
+            return Ok(None);
+        }
+        let started = cx.api.call(self.call(cx, api::start_change())).await.map_err(explained)?;
+        if started.plan.target.is_some_and(|it| it.version.is_none()) {
+            return Ok(None);
+        }
+        let Summary { namespace, name, .. } = self.project;
+        let Progress { status, applied, text, .. } = started.progress;
+        let (message, next) = match (status, applied) {
+            (Status::Held, _) => return Ok(None),
+            (Status::Applied, Some(it)) => {
+                (format!("Applied version {} of “{name}”.", it.version), next)
             }
-        }))
+            (Status::Running | Status::Applied, _) => {
+                (format!("Started the change of “{name}”."), "")
+            }
+            _ => return Err(explained(UiError::invalid(text))),
+        };
+        Ok(Some(Outcome::done(message).then_go(link::project(namespace, name) + next)))
+    }
+
+    pub(super) async fn plan(&self, cx: &Context) -> Result<Plan> {
+        cx.api.call(self.call(cx, api::plan_change())).await.map_err(explained)
+    }
+
+    /// Returns the plan, with the fields and the button that confirm it.
+    pub(super) fn render(
+        &self,
+        cx: &Context,
+        title: &str,
+        plan: &Plan,
+        editors: &[(&str, &'static str)],
+    ) -> Markup {
+        let (number, is_allowed) =
+            (self.project.version.number, may_submit(cx, &self.project.namespace));
+        let apply = html! {
+            input type="hidden" name="planned" value=(self.digest);
+            input type="hidden" name="index" value=(number);
+            input type="hidden" name="replaces" value=(cx.form.get("replaces"));
+            button #apply.button.primary formaction={ (plan_path(cx)) "/apply" } disabled[!is_allowed]
+                title=[(!is_allowed).then_some("Your token does not allow this")] { (Icon::PLAY) "Apply" }
+        };
+        let cause = if cx.form.get("planned") == self.digest {
+            "A risk needs your confirmation."
+        } else if cx.form.get("index") == number.to_string() {
+            "The form changed after the plan."
+        } else {
+            "The project changed after the plan."
+        };
+        html! {
+            @if plan_path(cx) != cx.path {
+                (notice(Tone::Warning, "Nothing was applied", &html! { p { (cause) " This is the new plan." } }))
+            }
+            @if plan.preview.errors.is_empty() { (plan::risks(&plan.risks)) (plan::code_and_data(plan)) }
+            (plan::beside_editor(title, &plan.preview, &apply, editors))
+        }
     }
 }
 

@@ -137,7 +137,11 @@ fn row(cx: &Context, routes: &[IngressRoute], address: &str, note: &str, end: &M
     let certificate = own().flat_map(|route| &route.certificates).find(|it| it.name == host);
     let is_own =
         |it: &&String| it.contains(&format!("//{host}")) && it.ends_with(&address[host.len()..]);
-    let served = own().flat_map(|route| &route.urls).filter(is_own).min_by_key(|it| it.len());
+    let served = own()
+        .filter(|route| route.is_ready())
+        .flat_map(|route| &route.urls)
+        .filter(is_own)
+        .min_by_key(|it| it.len());
     let check = link::with_query(&url(cx, "/domains/dns"), &[("name", address)]);
     html! {
         tr id={ "row-" (id) } {

@@ -3,7 +3,10 @@
 use std::path::Path;
 
 use maud::{Markup, html};
+use stead_api_client::v1;
 use stead_compose::record::{Definition, Edit, MAIN_FILE, Source, View};
+use stead_plan::point::Image;
+use stead_view::short_image;
 
 use super::change::{self, Change, text};
 use super::{frame, may_edit, paste, read_to_edit, url};
@@ -57,9 +60,11 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let delete = Action::new("Delete this file", url(cx, "/compose/delete"))
         .field("file", path)
         .target(change::DIALOG);
+    let overrides = overrides(cx).await;
     // A live update that fails would replace the editor with its error.
     Ok(page.fixed().body(html! {
         (origin(&view))
+        (overrides)
         #files.toolbar {
             nav.segments aria-label="Files" {
                 @for one in [main].into_iter().chain(others).chain(new) {
@@ -80,6 +85,22 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
             .card data-language=(language(path)) { (source_view(path, text(definition, path))) }
         }
     }))
+}
+
+/// Names the images that an update or a restore has put in place of those in the files.
+async fn overrides(cx: &Context) -> Markup {
+    let json = cx.api.call(cx.at(v1::job).json()).await.ok();
+    let job = json.and_then(|json| stead_api::job::Job::decode(json).ok());
+    // The priority is not used.
+    let mut images = job.map(|it| Image::all(&it.0.canonical(50))).unwrap_or_default();
+    images.retain(|it| it.written != it.reference);
+    let body = html! {
+        @for it in &images {
+            p { (it.task) " uses " code { (short_image(&it.reference)) } " in place of " code { (short_image(&it.written)) } "." }
+        }
+        small { "An override comes from an update or a restore, and lasts until the file names another image." }
+    };
+    html! { @if !images.is_empty() { #overrides { (notice(Tone::Info, "Image overrides", &body)) } } }
 }
 
 fn language(path: &str) -> &'static str {

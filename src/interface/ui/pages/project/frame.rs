@@ -16,7 +16,7 @@ const TABS: [(&str, &str); 7] = [
     ("Domains", "/domains"),
     ("Logs", "/logs"),
     ("Data", "/data"),
-    ("Versions", "/versions"),
+    ("History", "/history"),
 ];
 
 /// Reads the project in the route's first wildcard, and returns it with a page that lacks only the

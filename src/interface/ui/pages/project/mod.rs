@@ -9,16 +9,17 @@ mod domains;
 mod environment;
 pub(crate) mod files;
 mod frame;
+mod history;
 pub(crate) mod overview;
 mod paste;
 pub(crate) mod plan;
+mod progress;
 mod sleep;
 pub(crate) mod standby;
 mod top_level;
-mod versions;
 
 use axum::http::StatusCode;
-use stead_api_client::v1;
+use stead_api_client::{Call, v1};
 use stead_compose::calls;
 use stead_compose::record::{Summary, View};
 use stead_model::acl::{Capability, Permission};
@@ -59,9 +60,10 @@ pub(super) const ROUTES: &[Route] = &[
     action!("projects/*/sleep/apply", sleep::submit),
     action!("projects/*/standby", standby::submit),
     action!("projects/*/standby/apply", standby::submit),
-    page!("projects/*/versions", versions::page),
-    action!("projects/*/revert", versions::revert),
-    action!("projects/*/revert/apply", versions::revert),
+    page!("projects/*/history", history::page),
+    page!("projects/*/versions", history::page),
+    action!("projects/*/undo", history::undo),
+    action!("projects/*/undo/apply", history::undo),
     action!("projects/*/deploy", actions::deploy),
     action!("projects/*/deploy/apply", actions::deploy),
     action!("projects/*/stop", actions::stop),
@@ -86,6 +88,12 @@ fn may_edit(cx: &Context, view: &View) -> bool {
 fn url(cx: &Context, suffix: &str) -> String {
     let (namespace, name) = target(cx);
     link::project(namespace, name) + suffix
+}
+
+/// Selects the requested project in a route of changes.
+fn for_app<T>(cx: &Context, call: Call<T>) -> Call<T> {
+    let (namespace, name) = target(cx);
+    call.with("job", name).namespace(namespace)
 }
 
 /// Reads the current version of the requested project, without its values.

@@ -5,17 +5,18 @@ use std::time::Duration;
 use maud::{Markup, html};
 use serde_json::Value;
 use stead_api_client::v1;
-use stead_compose::record::View;
+use stead_compose::record::{Version, View};
 use stead_model::acl::{Capability, Permission};
+use stead_model::container::Container;
 use stead_view::{Allocation, Job, TaskState};
 
 use super::frame::assessed_frame;
-use super::{actions, change, environment, may_edit, url};
+use super::{actions, change, environment, may_edit, progress, url};
 use crate::context::Context;
 use crate::error::Result;
 use crate::graph::{self, Subject};
 use crate::html::layout::digest;
-use crate::html::{Action, Icon, Page, Tone, badge, card, facts, format, notice};
+use crate::html::{Action, Icon, Page, Section, Tone, badge, card, facts, format, notice};
 use crate::link;
 use crate::pages::allocations::health;
 use crate::pages::ingress;
@@ -27,16 +28,30 @@ const MAX_REPLICAS: usize = 8;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let (view, assessed, mut page) = assessed_frame(cx, "Overview").await?;
-    let repository = crate::pages::git::project_card(cx, &view).await;
+    let (namespace, id) = jobs::target(cx);
+    let (view, assessed, mut page) = match assessed_frame(cx, "Overview").await {
+        // A new project has no record until its first change is deployed.
+        Err(error) if error.is_not_found() => {
+            let body = progress::latest(cx, &Version::default()).await.ok_or(error)?;
+            return Ok(Page::new(Section::JOBS, id).refresh(progress::REFRESH_INTERVAL).body(body));
+        }
+        found => found?,
+    };
+    let progress = progress::latest(cx, &view.summary.version).await;
+    let (held_commit, repository) = crate::pages::git::project_card(cx, &view).await;
     let standby = crate::pages::standby::card(cx).await;
-    if !assessed.health.problems.is_empty() || !repository.0.is_empty() || !standby.0.is_empty() {
+    if progress.is_some() {
+        page = page.refresh(progress::REFRESH_INTERVAL);
+    } else if !assessed.health.problems.is_empty()
+        || !repository.0.is_empty()
+        || !standby.0.is_empty()
+    {
         page = page.refresh(REFRESH_INTERVAL);
     }
     let job = cx.api.optional(cx.at(v1::job)).await?;
     let allocs =
         cx.api.optional(cx.at(v1::job_allocs).with("resources", "true")).await?.unwrap_or_default();
-    let (namespace, id) = jobs::target(cx);
+    let containers = cx.api.optional(cx.at(v1::job_containers)).await?.unwrap_or_default();
     let nodes: Vec<&str> = allocs.iter().map(|alloc| alloc.node_id.as_str()).collect();
     // The states of the services describe a deployment that needs no decision.
     let waits = assessed.health.problems.iter().any(summary::awaits_decision);
@@ -46,7 +61,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     };
     let problems = summary::problems(cx, &assessed).await;
     let notes = crate::pages::catalog::notes_card(cx, &view).await;
-    let updates = crate::pages::updates::card(cx, namespace, id).await;
+    let (held_update, updates) = crate::pages::updates::card(cx, namespace, id).await;
     let addresses = summary::addresses(cx, &assessed, &allocs).await;
     let usage = if nodes.is_empty() {
         Markup::default()
@@ -54,13 +69,16 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         graph::usage(cx, Subject::Job { namespace, id, nodes: &nodes }).await
     };
     Ok(page.body(html! {
+        (progress.unwrap_or_default())
+        (held_commit)
+        (held_update)
         (problems)
         (notices(cx, &view))
         (summary::task_notices(&allocs))
         (environment::missing(&view, &html! { a href=(url(cx, "/environment")) { "Open the environment" } }))
         (deployment)
         #summary.split {
-            .stack { (services(cx, &view, job.as_ref(), &allocs)) (notes) (updates) }
+            .stack { (services(cx, &view, job.as_ref(), &allocs, &containers)) (notes) (updates) }
             .stack {
                 (addresses)
                 (standby)
@@ -82,7 +100,13 @@ fn notices(cx: &Context, view: &View) -> Markup {
     html! { @if !view.notices.is_empty() { (notice(Tone::Warning, "Check this project", &body)) (change::dialog()) } }
 }
 
-fn services(cx: &Context, view: &View, job: Option<&Job>, allocs: &[Allocation]) -> Markup {
+fn services(
+    cx: &Context,
+    view: &View,
+    job: Option<&Job>,
+    allocs: &[Allocation],
+    containers: &[Container],
+) -> Markup {
     let tasks = job.iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks);
     let mut services: Vec<(&str, &str)> = tasks
         .map(|task| {
@@ -101,22 +125,24 @@ fn services(cx: &Context, view: &View, job: Option<&Job>, allocs: &[Allocation])
     let idle = if view.summary.is_stopped { "Stopped" } else { "Not running" };
     let mut rows = Vec::new();
     for (name, image) in services {
-        let title = html! {
-            div { h3 { (format::truncate(name, 80)) } p.mono.muted.truncate { (format::truncate(image.split('@').next().unwrap_or(image), 200)) } }
+        let title = |image: &str| {
+            html! { div { h3 { (format::truncate(name, 80)) } p.mono.muted.truncate { (format::truncate(image.split('@').next().unwrap_or(image), 200)) } } }
         };
         let mut own: Vec<(&Allocation, &TaskState)> = current
             .iter()
             .filter_map(|alloc| Some((*alloc, alloc.task_states.get(name)?)))
             .collect();
-        // The newest allocation of each replica remains.
-        own.sort_by(|a, b| a.0.name.cmp(&b.0.name));
+        // The newest allocation of each replica remains, unless only an older one runs.
+        own.sort_by_key(|&(alloc, state)| (&alloc.name, !state.accepts_exec()));
         own.dedup_by(|a, b| a.0.name == b.0.name);
         rows.push(html! {
-            @if own.is_empty() { li.project-service { (title) (badge(Tone::Neutral, idle)) } }
+            @if own.is_empty() { li.project-service { (title(image)) (badge(Tone::Neutral, idle)) } }
             @for (alloc, state) in own.iter().take(MAX_REPLICAS) {
                 @let (tone, label) = health::task_state(state);
+                // After a failed deployment, the job names another image than the one that runs.
+                @let container = containers.iter().find(|it| it.alloc_id == alloc.id && it.service == name);
                 li.project-service id={ "service-" (digest(&format!("{name} {}", alloc.name))) } {
-                    (title) (badge(tone, label)) (buttons(cx, alloc, name, state))
+                    (title(container.map_or(image, |it| &it.image))) (badge(tone, label)) (buttons(cx, alloc, name, state))
                 }
             }
             @if own.len() > MAX_REPLICAS { li.muted { "and " (format::count(own.len() - MAX_REPLICAS, "more replica")) } }

@@ -1,10 +1,15 @@
 //! Renders the plan of a change to a project.
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 use stead_compose::record::{self, Effect, Line, MAIN_FILE, Preview, Subject};
+use stead_plan::api::Plan;
+use stead_plan::risk::Risk;
 
-use super::domains;
-use crate::html::{Problem, Tone, card, format, problems};
+use super::{domains, nanos};
+use crate::html::{Problem, Tone, card, format, notice, problems};
+use crate::pages::jobs::placement::prose;
 
 /// Returns the errors of a plan, or else its lines, warnings and addresses. `apply` is the button.
 pub(crate) fn render(title: &str, preview: &Preview, apply: &Markup) -> Markup {
@@ -47,6 +52,44 @@ pub(super) fn beside_editor(
                     }
                 }
             }))
+        }
+    }
+}
+
+/// Returns a checkbox for each risk. The form cannot be applied until all are checked.
+pub(super) fn risks(all: &[Risk]) -> Markup {
+    let body = html! {
+        @for risk in all {
+            label.check {
+                input type="checkbox" name="risk" value=(risk.id()) required;
+                span { (prose(&format::capitalize(&risk.message))) br; small { (prose(&format::capitalize(&risk.hint))) } }
+            }
+        }
+    };
+    html! { @if !all.is_empty() { (notice(Tone::Bad, &format!("Confirm {}", format::count(all.len(), "risk")), &body)) } }
+}
+
+/// Names the services that get new code, and the data that is copied or replaced.
+pub(super) fn code_and_data(plan: &Plan) -> Markup {
+    let names =
+        |all: &BTreeSet<String>| format::truncate(&Vec::from_iter(all.clone()).join(", "), 600);
+    html! {
+        @match (&plan.target, plan.data.is_empty()) {
+            (Some(target), false) => {
+                (notice(Tone::Warning, "Newer data is lost", &html! {
+                    p {
+                        "The data of " (names(&plan.data)) " returns to its state of "
+                        (format::time(nanos(target.data_time.unwrap_or(target.time))))
+                        ". All changes since then go to the trash for 7 days."
+                    }
+                }))
+            }
+            (Some(_), true) => { p { "The data stays as it is." } }
+            (None, false) => { p { "A snapshot of " strong { (names(&plan.data)) } " is taken first." } }
+            (None, true) => {}
+        }
+        @if plan.preview.version > 0 && !plan.new_code.is_empty() {
+            p { @if plan.target.is_some() { "Other" } @else { "New" } " code starts in " strong { (names(&plan.new_code)) } "." }
         }
     }
 }

@@ -222,7 +222,8 @@ fn of_deployment(
     let (url, version) = (link::job(&job.namespace, &job.id), deployment.job_version);
     // A project numbers its versions differently from its job.
     let change = if is_project { "a change".to_owned() } else { format!("version {version}") };
-    let versions = Remedy::link(Icon::REVERT, "Versions", format!("{url}/versions"));
+    let tab = if is_project { "History" } else { "Versions" };
+    let versions = Remedy::link(Icon::REVERT, tab, format!("{url}/versions"));
     if deployment.status() == DeploymentStatus::Paused {
         let text = format!("The rollout of {change} waits until you resume it.");
         let problem = Problem::new(Tone::Warning, "Paused", "has a paused deployment", text);
