@@ -13,6 +13,7 @@ mod agent;
 mod alerts;
 mod autoscaler;
 mod backup;
+mod changes;
 mod client;
 mod compose;
 mod connect;

@@ -149,6 +149,9 @@ pub(super) fn check_modes(trace: &Trace, before: &Modes, now: &Modes) {
             _ if action.app() != Some(app) => false,
             Action::Project(..) if mode == Mode::Withdrawn => true,
             Action::Up(_) | Action::Project(..) => mode == Mode::Running,
+            Action::Undo(_) | Action::UndoDefinition(_) => {
+                matches!(mode, Mode::Running | Mode::Withdrawn)
+            }
             Action::Restore(..) if old == Mode::Withdrawn || mode == Mode::Withdrawn => true,
             _ => (old, mode) == (Mode::Paused, Mode::Running),
         };

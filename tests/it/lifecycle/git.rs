@@ -70,7 +70,7 @@ pub(super) fn push(world: &World, version: &str) -> Outcome {
     assert!(version == "good" || own["Status"] == "failed", "a broken commit succeeds: {own}");
     let is_expected = match version {
         "good" => own["Status"] == "deployed",
-        _ => text(&own["Message"]).ends_with("The previous commit is running"),
+        _ => text(&own["Message"]).contains("The previous commit is running"),
     };
     if is_expected { Ok(own.clone()) } else { Err(Failure::Reported(own.to_string())) }
 }

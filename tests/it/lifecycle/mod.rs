@@ -7,7 +7,7 @@
 //! | An action | `Action` and its weights in `sequence`, `perform`, and its rights and effect in `model` |
 //! | A command for one service | `Verb` in `containers`, and its weights in `sequence` |
 //! | A change of a project's record | `Change` in `projects`, and its weights in `sequence` |
-//! | An invariant | `Model::check`, or `access`, `alerts`, `containers` and `network` |
+//! | An invariant | `Model::check`, or `access`, `alerts`, `containers`, `network` and `undo` |
 
 mod access;
 mod alerts;
@@ -30,6 +30,7 @@ mod records;
 mod run;
 mod sequence;
 mod sleep;
+mod undo;
 mod user_namespaces;
 mod world;
 mod writers;
@@ -223,6 +224,22 @@ fn known_pushes_survive_operations() {
 }
 
 #[test]
+fn known_undos_return_code_and_data_together() {
+    use sequence::Action::{
+        BadPush, GoodPush, GoodUpdate, Kill, Move, PutBack, Restore, Undo, UndoDefinition,
+    };
+    let (update, undo) = (GoodUpdate("editor"), Undo("notes"));
+    let actions = [
+        &[update, undo, undo, Restore("notes", 0), undo, Restore("notes", 0), PutBack("notes")][..],
+        &[update, UndoDefinition("notes"), update, Move("notes"), undo],
+        &[GoodPush, BadPush, Undo(apps::SITE), update],
+    ];
+    let mut steps: Vec<Step> = actions.concat().into_iter().map(Step::of).collect();
+    steps.push(Step(vec![(undo, 0), (Kill(0), 600)]));
+    assert_steps("undos", &steps);
+}
+
+#[test]
 fn known_failovers_survive_operations() {
     use failover::Source::{Healthy, Rejected};
     use sequence::Action::{
@@ -314,6 +331,7 @@ fn assert_steps(label: &str, steps: &[Step]) {
 
 #[test]
 fn campaign() {
-    let seeds = numbers("SEEDS").unwrap_or_else(|| vec![1, 2, 1001, 1002, 2001, 4001, 5001, 6001]);
+    let seeds =
+        numbers("SEEDS").unwrap_or_else(|| vec![1, 2, 1001, 1002, 2001, 4001, 5001, 6001, 7001]);
     assert_seeds(&seeds, setting("STEPS").unwrap_or(50));
 }

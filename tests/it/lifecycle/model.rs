@@ -33,6 +33,8 @@ pub(super) struct Model {
     newest: Records,
     /// The acknowledged records, except those that were lost with a host or evicted from the trash.
     promised: Records,
+    /// The service that the previous step has updated, with its build and records before that.
+    updated: Option<(&'static str, u32, Records)>,
     /// Oldest first.
     backups: Vec<Backup>,
 }
@@ -78,7 +80,10 @@ fn reach(action: Action, outcome: &Outcome, store: &Store) -> Reach {
         },
         Action::Restore(..) if store.kind != Kind::Excluded => replaced,
         Action::RestoreVolume(name) if name == store.name() => replaced,
-        Action::Rollback(_) | Action::PutBack(_) => replaced,
+        Action::Rollback(_) | Action::Undo(_) | Action::PutBack(_) => replaced,
+        Action::BadPush => Reach::Recent,
+        // New code that is interrupted is rolled back with its data.
+        Action::GoodPush | Action::UndoDefinition(_) if outcome.is_err() => Reach::Recent,
         Action::Failover(_, Source::Rejected) => Reach::Recent,
         Action::BadUpdate(service) if service == store.service => Reach::Recent,
         Action::GoodUpdate(service) if service == store.service && outcome.is_err() => {
@@ -117,6 +122,7 @@ impl Model {
             builds: BTreeMap::new(),
             newest: Records::new(),
             promised: Records::new(),
+            updated: None,
             backups: Vec::new(),
         }
     }
@@ -143,6 +149,7 @@ impl Model {
             }
         }
         projects::check(world, trace, &now.modes);
+        self.check_undo(trace, &now);
         self.check_images(trace, &now);
         self.check_promises(world, trace, &now);
         self.check_backups(world, trace, &now);
@@ -203,7 +210,10 @@ impl Model {
                 Action::Rebuild => true,
                 _ if action.app() != Some(*app) => false,
                 Action::GoodPush => self.seen.jobs[SITE] == JobState::Absent,
-                Action::Up(_) | Action::Rollback(_) => *state == JobState::Running,
+                Action::Up(_)
+                | Action::Rollback(_)
+                | Action::Undo(_)
+                | Action::UndoDefinition(_) => *state == JobState::Running,
                 Action::Compose(Verb::Recreate | Verb::RenewVolumes, _) => {
                     *state == JobState::Running
                 }
@@ -255,6 +265,29 @@ impl Model {
         }
     }
 
+    /// An undo right after an update succeeds, and returns the earlier image and records.
+    fn check_undo(&mut self, trace: &Trace, now: &Observation) {
+        match (self.updated.take(), &trace.outcomes[..]) {
+            _ if trace.had_fault => {}
+            // The snapshot of `library` lacks its excluded store.
+            (_, [(Action::GoodUpdate(service), Ok(_))]) if *service != "library" => {
+                let records = select(&self.seen.live, |it| it.app() == app_of(service));
+                self.updated = Some((*service, self.builds[service], records));
+            }
+            (Some((service, build, records)), [(Action::Undo(app), outcome)])
+                if *app == app_of(service) =>
+            {
+                assert!(outcome.is_ok(), "an update cannot be undone: {outcome:?}");
+                assert!(
+                    trace.builds.get(service) == Some(&build),
+                    "an undo runs another image: {service}"
+                );
+                assert_within(&records, &now.live, "an undo lacks records");
+            }
+            _ => {}
+        }
+    }
+
     /// A running service changes its image only on request, and a rollback takes its data along.
     fn check_images(&mut self, trace: &Trace, now: &Observation) {
         if let [(Action::Compose(Verb::Run, service), Ok(output))] = &trace.outcomes[..]
@@ -275,7 +308,10 @@ impl Model {
                 }
                 _ if matches!(outcome, Err(Failure::Reported(_) | Failure::Skipped)) => false,
                 Action::GoodUpdate(it) => it == *service,
-                Action::Restore(it, _) => it == app,
+                Action::Restore(it, _)
+                | Action::PutBack(it)
+                | Action::Undo(it)
+                | Action::UndoDefinition(it) => it == app,
                 other => other == Action::Rebuild,
             };
             assert!(

@@ -9,7 +9,7 @@ use super::host::Disk;
 use super::model::Model;
 use super::sequence::Action;
 use super::world::{HOSTS, World, items, text, until};
-use super::{boot, failover, git, projects, sleep};
+use super::{boot, failover, git, projects, sleep, undo};
 
 /// The report of a success.
 pub(super) type Outcome = Result<Value, Failure>;
@@ -47,6 +47,8 @@ pub(super) fn perform(world: &World, model: &Model, action: Action) -> Outcome {
             update(world, app_of(service), "", "rolled-back")
         }
         Action::Rollback(app) => update(world, app, "?rollback=true", "rolled-back"),
+        Action::Undo(app) => undo::perform(world, app, false),
+        Action::UndoDefinition(app) => undo::perform(world, app, true),
         Action::Backup => follow(world, &request(world, "PUT", "backup/run", none)?),
         Action::Prune => follow(world, &request(world, "PUT", "backup/prune", none)?["Operation"]),
         Action::Restore(app, _) => restore(world, model, action, json!({"Job": app})),
@@ -55,14 +57,18 @@ pub(super) fn perform(world: &World, model: &Model, action: Action) -> Outcome {
         }
         Action::PutBack(app) => {
             let id = &model.seen.newest_in_trash(app).ok_or(Failure::Skipped)?.id;
-            let restore = |id: &str| request(world, "PUT", &format!("trash/restore?id={id}"), none);
-            let started = restore(id).or_else(|failure| match &failure {
+            let restore = |id: &str| {
+                let plan =
+                    request(world, "GET", &format!("trash/plan?id={id}"), none).unwrap_or_default();
+                let started = request(world, "PUT", &format!("trash/restore?id={id}"), none)?;
+                with_plan(&plan, follow(world, &started))
+            };
+            restore(id).or_else(|failure| match &failure {
                 Failure::Reported(text) if text.contains("is a standby copy") => {
                     restore(&text.split_once("trash restore ").unwrap().1[..8])
                 }
                 _ => Err(failure),
-            });
-            follow(world, &started?)
+            })
         }
         Action::Move(app) => {
             let to = HOSTS[1 - model.seen.homes[app]];
@@ -137,7 +143,7 @@ pub(super) fn result(success: &str, report: impl Fn() -> Value) -> Outcome {
     } else if report["Status"] == success {
         Ok(report)
     } else {
-        let fields = ["Status", "Error", "Explanation", "Hint"].map(|it| text(&report[it]));
+        let fields = ["Status", "Error", "Explanation", "Text", "Hint"].map(|it| text(&report[it]));
         Err(Failure::Reported(fields.join(" ")))
     }
 }
@@ -165,7 +171,16 @@ fn update(world: &World, app: App, query: &str, success: &str) -> Outcome {
 
 fn restore(world: &World, model: &Model, action: Action, mut body: Value) -> Outcome {
     body["BackupID"] = model.source(action).ok_or(Failure::Skipped)?.id.as_str().into();
-    follow(world, &request(world, "PUT", "backup/restore", &body)?["Operation"])
+    let plan = request(world, "PUT", "backup/restore", &body)?;
+    with_plan(&plan, follow(world, &plan["Operation"]))
+}
+
+/// Adds the confirmed plan to the outcome of an action that may have taken effect.
+pub(super) fn with_plan(plan: &Value, outcome: Outcome) -> Outcome {
+    match outcome {
+        Err(Failure::Unknown(text)) => Err(Failure::Unknown(format!("{text} {plan}"))),
+        other => other.map(|report| json!([plan, report])),
+    }
 }
 
 fn rebuild(world: &World, backup: &str) -> Outcome {

@@ -66,6 +66,8 @@ pub(super) fn check(world: &World, trace: &Trace, modes: &Modes) {
             | Action::GoodUpdate(_)
             | Action::BadUpdate(_)
             | Action::Rollback(_)
+            | Action::Undo(_)
+            | Action::UndoDefinition(_)
             | Action::GoodPush
             | Action::BadPush
             | Action::Rebuild

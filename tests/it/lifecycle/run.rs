@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::alerts::Alerts;
-use super::apps::{DIRECTORY_APPS, SERVICES, SITE, STORES};
+use super::apps::{APPS, DIRECTORY_APPS, SERVICES, SITE, STORES};
 use super::containers::{self, Files, Mode, Modes};
 use super::host::DiskFault;
 use super::model::{Model, Trace};
@@ -17,7 +17,7 @@ use super::records::select;
 use super::sequence::{Action, Step};
 use super::world::{World, items, until};
 use super::writers::Writers;
-use super::{access, git, sleep, user_namespaces};
+use super::{access, git, sleep, undo, user_namespaces};
 use crate::alerts::receiver::Receiver;
 
 /// Interval of the search for the apps' processes while actions run.
@@ -40,6 +40,7 @@ struct Run<'a> {
     model: Model,
     writers: Writers,
     files: Files,
+    downgrades: undo::Downgrades,
     addresses: Addresses,
     sleeping: sleep::Services,
 }
@@ -62,6 +63,7 @@ pub(super) fn run(binary: &Path, label: &str, steps: &[Step]) -> Option<Violatio
                 model: Model::new(world, steps),
                 writers: Writers::default(),
                 files: Files::default(),
+                downgrades: undo::Downgrades::default(),
                 addresses: Addresses::default(),
                 sleeping: sleep::Services::new(),
             };
@@ -119,6 +121,7 @@ impl Run<'_> {
         let builds = self.writers.builds();
         let trace = Trace { outcomes, during, after, builds, had_fault, was_full };
         self.model.check(world, &trace);
+        self.downgrades.check(&trace, &self.model.seen.live, &self.writers);
         self.alerts.check(world, self.receiver, &trace, &self.model.seen);
         git::check(world, &trace, &self.writers);
         user_namespaces::check(world, &trace, &self.writers);
@@ -162,7 +165,11 @@ impl Run<'_> {
     /// disk is broken, they may wait.
     fn settled(&mut self, start: Instant) -> Result<Modes, String> {
         let world = self.world;
-        if let Some(operation) = items(&world.get("operations")).next() {
+        // A change has no lease while it pulls images or awaits its verdict.
+        let changes = APPS.map(|app| world.get(&format!("changes?job={app}")));
+        let running = changes.iter().flat_map(items).filter(|it| it["Status"] == "running");
+        let operations = world.get("operations");
+        if let Some(operation) = running.chain(items(&operations)).next() {
             if start.elapsed() > OUTAGE {
                 world.repair();
             }

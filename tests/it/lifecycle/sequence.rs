@@ -21,6 +21,8 @@ const FIRST_FAILOVER_SEED: u64 = 4000;
 const FIRST_SLEEP_SEED: u64 = 5000;
 /// The first seed that also turns user namespaces off and on.
 const FIRST_TOGGLE_SEED: u64 = 6000;
+/// The first seed that also undoes changes.
+const FIRST_UNDO_SEED: u64 = 7000;
 
 /// Every action is valid in every state, so that any step can be removed from a sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +42,10 @@ pub(super) enum Action {
     BadUpdate(&'static str),
     /// Undoes the last update.
     Rollback(App),
+    /// Undoes the last change with its data, and confirms every risk but older code.
+    Undo(App),
+    /// Undoes the last change without its data, and confirms every risk.
+    UndoDefinition(App),
     Backup,
     /// Restores the job from the newest good backup, or from the one this many before it.
     Restore(App, usize),
@@ -80,6 +86,8 @@ impl Action {
             | Self::Down(app)
             | Self::DownWithVolumes(app)
             | Self::Rollback(app)
+            | Self::Undo(app)
+            | Self::UndoDefinition(app)
             | Self::Restore(app, _)
             | Self::Sleep(app)
             | Self::Wake(app)
@@ -236,6 +244,26 @@ fn draw_failover_step(rng: &mut Rng, app: App) -> Step {
     step
 }
 
+/// Draws a change, and then its undo, alone or with a later fault or operation.
+fn draw_undo_steps(rng: &mut Rng) -> [Step; 2] {
+    use Action::{
+        Backup, BadUpdate, Cancel, CollectGarbage, GoodUpdate, Kill, Move, Project, Reboot,
+        Restore, Undo, UndoDefinition,
+    };
+    let service = pick(rng, &["editor", "editor", "library", "cache", "db"]);
+    let (app, update, host) = (app_of(service), GoodUpdate(service), pick(rng, &[0, 0, 1]));
+    let edit = Project(Change::SetValue, app);
+    let change =
+        pick(rng, &[update, update, update, BadUpdate(service), edit, Restore(app, 0), Undo(app)]);
+    let mut undo = Step::of(pick(rng, &[Undo(app), Undo(app), Undo(app), UndoDefinition(app)]));
+    if rng.below(3) == 0 {
+        let later =
+            pick(rng, &[Kill(host), Reboot(host), Cancel, CollectGarbage, Backup, Move(app)]);
+        undo.0.push((later, pick(rng, &[100, 300, 600, 1200, 2400])));
+    }
+    [Step::of(change), undo]
+}
+
 /// Returns the sequence of a seed. A longer one begins with the same steps.
 pub(super) fn generate(seed: u64, length: usize) -> Vec<Step> {
     let rng = &mut Rng::new(seed);
@@ -251,6 +279,10 @@ pub(super) fn generate(seed: u64, length: usize) -> Vec<Step> {
         }
         if rng.below(4) < remedies.len() as u64 {
             steps.push(Step::of(remedies.remove(0)));
+            continue;
+        }
+        if seed >= FIRST_UNDO_SEED && rng.below(3) == 0 {
+            steps.extend(draw_undo_steps(rng));
             continue;
         }
         if seed >= FIRST_TOGGLE_SEED && rng.below(3) == 0 {

@@ -15,9 +15,17 @@ use super::world::World;
 /// The first pause between two requests to a process in a step. Each further one is half longer.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
+/// The code of a process. A greater value is newer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Code {
+    build: u32,
+    /// A broken commit has the image of its predecessor.
+    is_bad: bool,
+}
+
 struct Writer {
     service: &'static str,
-    build: u32,
+    code: Code,
     requests: File,
     acks: File,
     /// The response so far, while a request is open.
@@ -32,6 +40,8 @@ pub(super) struct Writers {
     all: BTreeMap<PathBuf, Writer>,
     last_number: u32,
     acknowledged: Records,
+    /// The code that received each number.
+    pub(super) authors: BTreeMap<u32, Code>,
 }
 
 impl Writer {
@@ -42,10 +52,10 @@ impl Writer {
         let status = fs::read_to_string(process.join("status")).ok()?;
         status.lines().find(|it| it.starts_with("NSpid") && it.ends_with("\t1"))?;
         let environment = fs::read_to_string(process.join("environ")).ok()?;
+        let build =
+            environment.split('\0').find_map(|it| it.strip_prefix("BUILD=")?.parse().ok())?;
         Some(Self {
-            build: environment
-                .split('\0')
-                .find_map(|it| it.strip_prefix("BUILD=")?.parse().ok())?,
+            code: Code { build, is_bad: line.contains("\0bad\0") },
             service: SERVICES.iter().find(|it| it.0 == name)?.0,
             requests: File::options()
                 .read(true)
@@ -98,6 +108,7 @@ impl Writers {
         for writer in self.all.values_mut().filter(|it| it.response.is_none()) {
             if writer.sent.is_none_or(|sent| sent.elapsed() > writer.pause) {
                 self.last_number += 1;
+                self.authors.insert(self.last_number, writer.code);
                 writer.requests.write_all(format!("{}\n", self.last_number).as_bytes()).unwrap();
                 (writer.response, writer.sent) = (Some(String::new()), Some(Instant::now()));
                 writer.pause += writer.pause / 2;
@@ -111,7 +122,7 @@ impl Writers {
 
     /// Returns the build of the image of each running service.
     pub(super) fn builds(&self) -> BTreeMap<&'static str, u32> {
-        self.all.values().map(|it| (it.service, it.build)).collect()
+        self.all.values().map(|it| (it.service, it.code.build)).collect()
     }
 
     /// Returns each service that has a process, with its directory in `/proc`.

@@ -1,0 +1,69 @@
+//! One test for each script of the full tier.
+
+use super::run;
+
+#[test]
+fn gitea_on_postgres_survives_failed_migrations_and_undos() {
+    if stead_testkit::require_program("pg_ctlcluster")
+        && stead_testkit::conda_program("gitea").is_some()
+    {
+        run("postgres", "");
+    }
+}
+
+#[test]
+fn an_undo_to_a_backup_can_be_undone() {
+    run("backup", "");
+}
+
+#[test]
+fn a_commit_that_renames_a_volume_is_held() {
+    run("renamed-volume", "");
+}
+
+#[test]
+fn a_renamed_service_keeps_its_updated_tag() {
+    run("renamed-service", "");
+}
+
+#[test]
+fn a_moved_tag_is_new_code_and_is_rolled_back() {
+    run("moved-tag", "");
+}
+
+#[test]
+fn a_missing_image_changes_nothing() {
+    run("missing-image", "");
+}
+
+#[test]
+fn up_fails_soon_for_a_broken_dependency_and_a_slow_crash() {
+    run("failed-start", "");
+}
+
+#[test]
+fn a_change_survives_a_killed_agent() {
+    run("killed", "agent good");
+}
+
+#[test]
+fn a_rollback_survives_a_killed_agent() {
+    run("killed", "agent bad");
+}
+
+#[test]
+fn a_change_completes_without_its_cli() {
+    run("killed", "cli good");
+}
+
+#[test]
+fn an_undo_keeps_its_snapshot_and_todays_access() {
+    run("after-undo", "");
+}
+
+#[test]
+fn the_unfinished_work_of_an_older_agent_continues() {
+    if let Some(before) = crate::released::binary("0.3.0") {
+        run("older-agent", before.to_str().unwrap());
+    }
+}
