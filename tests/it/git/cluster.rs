@@ -82,7 +82,7 @@ fn a_new_leader_rolls_back_and_the_files_move_with_the_project() {
         let read = || agent.try_api("/v1/git/repository/site/log?number=3");
         eventually(text, || read().filter(|log| log.to_string().contains(text)));
     };
-    await_log(&servers[other], "Stopping app");
+    await_log(&servers[other], "==> waiting for the job");
     servers[leader].kill();
     await_log(&servers[other], "The previous commit is running");
     assert_eq!(inside(&servers[other], files).trim(), "pwd\npwd\nmine");
