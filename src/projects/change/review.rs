@@ -107,7 +107,7 @@ fn works(store: &Store, job: &Job, new_code: &BTreeSet<String>) -> bool {
     let (state, key) = (store.0.state(), job.key());
     let all = container::list(job, state.allocs_by_job(&key).map(|alloc| &**alloc));
     // The owner stops the clients of a database to replace it by hand, as for a major version.
-    let stopped = all.iter().filter(|it| it.hold.is_some() && it.state == State::Exited);
+    let stopped = all.iter().filter(|it| it.needs_start());
     let stopped = stopped.filter_map(|it| {
         job.group(&it.group).and_then(|group| Some((group, group.task(&it.service)?)))
     });
