@@ -55,7 +55,7 @@ test("a push is deployed, and a broken one is explained", async ({ page, context
   const { Definition } = await api("/v1/project/pushed?reveal=true");
   expect(Definition).toMatchObject({ Values: { TITLE: "Hello" }, Domains: ["web=pushed.localhost"] });
 
-  commit(`${FILE}    cap_add: [NET_ADMIN]\n`, "Add a capability");
+  commit(FILE.replace(":/www:ro\"", ":/www:ro\", \"/usr/share:/share:ro\""), "Read a host path");
   await button("Deploy now").click();
   await expect(header).toContainText("Held", { timeout: 60_000 });
   await check(page, "git-held");
