@@ -115,6 +115,7 @@ impl App {
         let path = pattern.replace("service/*/*", &format!("service/{}", self.instance));
         let query = match pattern {
             "ingress/wake" | "ingress/sleep" | "data/volumes" | "updates" => format!("job={name}"),
+            _ if pattern.starts_with("changes") => format!("job={name}"),
             _ => format!(
                 "volume={name}_data&node={}&allocID={}&plugin_id={name}",
                 of("NodeID"),
