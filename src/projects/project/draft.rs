@@ -10,6 +10,7 @@ use stead_compose::deploy::Derived;
 use stead_compose::record::{Applied, Definition, Edit, Preview, Source};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
+use stead_model::job_meta::FROM_META;
 use stead_model::{Index, Job, VariableKey};
 use stead_plan::point::Image;
 use stead_plan::version::Version;
@@ -65,6 +66,12 @@ impl Session {
         let Prepared { definition, plan, preview } =
             plan::prepare(self, record, edit, undo).await?;
         let mut draft = Draft { preview, ..self.admit_derived(&plan.derived()).await? };
+        // The empty entry has kept admission from pinning an image. The next plan would remove it,
+        // and restart the service for that.
+        let tasks = draft.version.job.task_groups.iter_mut().flat_map(|it| &mut it.tasks);
+        for task in tasks.filter(|_| undo.is_some()) {
+            task.meta.retain(|key, value| key != FROM_META || !value.is_empty());
+        }
         draft.version.definition = Some(definition);
         draft.version.note = match edit.revert_to {
             Some(number) if edit.note.is_empty() => format!("Revert to version {number}"),

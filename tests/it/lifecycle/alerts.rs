@@ -75,6 +75,8 @@ impl Alerts {
         for alert in items(&recorded["Active"])
             .chain(items(&recorded["Recent"]))
             .filter(|it| it["Event"] != "disk-filling")
+            // A script that turns a user namespace off has not confirmed that risk.
+            .filter(|it| !text(&it["Detail"]).contains("loses its user namespace"))
         {
             let is_new = self
                 .known
