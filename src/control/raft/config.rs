@@ -75,13 +75,13 @@ impl Default for Retention {
 /// Raft timeouts, in milliseconds. A single server does not wait for any of them.
 ///
 /// Replacing a lost leader takes `election_max_ms` for its lease to expire, plus one random
-/// election timeout. With the defaults that is less than two seconds.
+/// election timeout. With the defaults that is less than two seconds. The election timeouts are
+/// minimums, which grow with the measured round trip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Interval between the leader's heartbeats, and the timeout of each.
+    /// Interval between the leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// Minimum time without a heartbeat before a server starts an election. It is also the timeout
-    /// of a vote, which includes the voter's fsync.
+    /// Minimum time without a heartbeat before a server starts an election.
     pub election_min_ms: u64,
     /// Maximum of that time. The actual timeout is random, which makes split votes rare.
     pub election_max_ms: u64,
@@ -92,5 +92,17 @@ pub struct Timing {
 impl Default for Timing {
     fn default() -> Self {
         Self { heartbeat_ms: 250, election_min_ms: 600, election_max_ms: 800, propose_ms: 10_000 }
+    }
+}
+
+impl Timing {
+    /// Returns the defaults with Nomad's `raft_multiplier` applied. Heartbeats keep their interval,
+    /// so that the servers of a cluster may have different multipliers.
+    #[doc(hidden)]
+    pub fn with_multiplier(multiplier: Option<u8>) -> Self {
+        let (mut timing, factor) = (Self::default(), u64::from(multiplier.unwrap_or(1)));
+        timing.election_min_ms *= factor;
+        timing.election_max_ms *= factor;
+        timing
     }
 }

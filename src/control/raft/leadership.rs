@@ -20,8 +20,8 @@ use super::types::{Member, Openraft, Vote};
 
 /// Delay before a new leader retries its barrier.
 const BARRIER_RETRY_INTERVAL: Duration = Duration::from_millis(10);
-/// Timeout of one barrier attempt.
-const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of one barrier attempt, which takes several round trips.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// 2026-01-01 in Unix nanoseconds, the epoch of clock-derived terms.
 const TERM_EPOCH_NS: i64 = 1_767_225_600_000_000_000;
@@ -66,9 +66,10 @@ pub struct Peer {
 }
 
 /// Publishes openraft's leader and membership until `stop`. A fenced server never reports itself as
-/// leader, and stops its heartbeats so that its followers notice.
+/// leader.
 pub(crate) async fn follow(
     raft: Openraft,
+
     leadership: watch::Sender<Leadership>,
     members: watch::Sender<Vec<MemberStatus>>,
     fence: Arc<Fence>,
@@ -78,7 +79,7 @@ pub(crate) async fn follow(
     let mut metrics = raft.server_metrics();
     loop {
         let notice = *notices.borrow_and_update();
-        let (state, leader, term, count, is_readmitted) = {
+        let (state, leader, term, is_readmitted) = {
             let current = metrics.borrow_watched();
             let term = current.vote.leader_id.term;
             let membership = current.membership_config.membership();
@@ -86,20 +87,13 @@ pub(crate) async fn follow(
             let is_readmitted = notice.is_some_and(|FenceNotice { by, reason }| {
                 follows && !reason.is_barred() && membership.get_node(&by).is_none()
             });
-            (current.state, current.current_leader, term, membership.nodes().count(), is_readmitted)
+            (current.state, current.current_leader, term, is_readmitted)
         };
         if is_readmitted {
             fence.lift();
         }
-        // A single server needs no heartbeat or election timer.
-        let is_alone = count == 1 && state == ServerState::Leader;
-        raft.runtime_config().tick(!is_alone);
         let mut is_settled = true;
         let is_fenced = notice.is_some() && !is_readmitted;
-        if notice.is_some() {
-            raft.runtime_config().heartbeat(!is_fenced);
-            raft.runtime_config().elect(!is_fenced);
-        }
         let now = if is_fenced {
             Leadership::Follower { leader: None }
         } else if state == ServerState::Leader {
@@ -110,7 +104,15 @@ pub(crate) async fn follow(
                 publish(&leadership, Leadership::Follower { leader: None });
             }
             // Barrier: once this entry is applied, so are all entries of earlier leaders.
-            if is_known || is_ready(&raft, &stop).await {
+            let ready = async {
+                tokio::select! {
+                    biased;
+                    is_ready = is_ready(&raft, &stop) => is_ready,
+                    // Cancel-safe, like the barrier's timeout.
+                    () = deposed(&raft) => false,
+                }
+            };
+            if is_known || ready.await {
                 leading
             } else {
                 is_settled = false;
@@ -158,6 +160,16 @@ async fn is_ready(raft: &Openraft, stop: &CancellationToken) -> bool {
         () = stop.cancelled() => false,
         // Cancelling leaves the change in flight. The next iteration checks its progress.
         ended = tokio::time::timeout(BARRIER_TIMEOUT, finish_joint_change(raft)) => ended.unwrap_or(false),
+    }
+}
+
+/// Completes when this server is no longer the elected leader.
+async fn deposed(raft: &Openraft) {
+    let mut metrics = raft.server_metrics();
+    while metrics.borrow_watched().state == ServerState::Leader {
+        if metrics.changed().await.is_err() {
+            return;
+        }
     }
 }
 

@@ -23,6 +23,7 @@
 //! - `net/`: outbound and inbound Raft RPCs.
 //! - `proposer`: combines waiting commands into one log entry.
 //! - `leadership`: reports a leader only once it has applied its own log.
+//! - `timers`: heartbeats and elections. `latency` adapts their timeouts to the round trip.
 //! - `resize`: plans the change between one and three voters.
 //! - `recovery`: forced recovery after quorum loss. `fencing` stops a removed server that returns.
 //! - `handle`: open, propose, membership and shutdown. `disk_space` checks for free space.
@@ -41,6 +42,7 @@ mod fencing;
 mod format;
 mod handle;
 pub mod inspect;
+mod latency;
 mod leadership;
 mod log;
 mod members;
@@ -52,6 +54,7 @@ mod state_machine;
 mod state_writer;
 mod stats;
 mod storage_check;
+mod timers;
 mod types;
 
 #[cfg(test)]

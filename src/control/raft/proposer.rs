@@ -4,8 +4,6 @@
 //! queue, with at most [`MAX_IN_FLIGHT`] entries in flight, so that one is written while the next
 //! fills. A long queue is split evenly between them.
 
-use std::time::Duration;
-
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
@@ -29,10 +27,6 @@ const MAX_BATCH_COMMANDS: usize = 512;
 const MIN_SPLIT_COMMANDS: usize = 16;
 /// Approximate size limit of an entry.
 const MAX_BATCH_BYTES: usize = 1 << 20;
-/// Time a write is retried while the leader's lease is expired.
-const LEASE_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Delay between those retries.
-const LEASE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum queued proposals.
 const MAILBOX_CAPACITY: usize = 4096;
 
@@ -174,24 +168,12 @@ pub(crate) async fn propose_single(
     written?.0.pop().ok_or_else(no_reply)
 }
 
-/// Commits a batch. Retries while the lease is expired, in which case nothing was appended. A
-/// follower's disk may stall for a second.
+/// Commits a batch.
 async fn write(raft: &Openraft, batch: Batch) -> Result<BatchReplies, ProposeError> {
     let started = clock::monotonic();
-    let deadline = started + LEASE_RETRY_TIMEOUT;
-    loop {
-        let failure = match raft.client_write(batch.clone()).await {
-            Ok(response) => {
-                metrics::observe("nomad.raft.commitTime", &[], started.elapsed());
-                return Ok(response.data);
-            }
-            Err(error) => propose_error(error),
-        };
-        if failure != ProposeError::no_quorum() || clock::monotonic() > deadline {
-            return Err(failure);
-        }
-        tokio::time::sleep(LEASE_RETRY_INTERVAL).await;
-    }
+    let response = raft.client_write(batch).await.map_err(propose_error)?;
+    metrics::observe("nomad.raft.commitTime", &[], started.elapsed());
+    Ok(response.data)
 }
 
 /// Converts openraft's write error.

@@ -16,7 +16,7 @@ use stead_http::{Context, NodeApi, Router};
 use stead_image::{Store, StoreConfig};
 use stead_network::port_owner;
 use stead_network::types::Protocol;
-use stead_raft::{Bootstrap, RaftConfig, RaftHandle, Storage};
+use stead_raft::{Bootstrap, RaftConfig, RaftHandle, Storage, Timing};
 use stead_server::secrets::{KeyEncryptionKey, Keyring};
 use stead_server::{Server, ServerConfig};
 use stead_sys::fs::{listen_in, try_lock_file};
@@ -163,8 +163,9 @@ pub async fn build_extended(
     let cluster = open_cluster(&config, &tasks)?;
     Box::pin(stead_mesh::feature::restore(&features::mesh_config(&config))).await;
     let preparing = prepare(&config, &extensions, claim, &data_dir_lock, &tasks)?;
-    let server = config.server.as_ref().map(|it| start_server(&config, it, cluster.as_ref(), stop));
-    let server = OptionFuture::from(server).await.transpose()?;
+    let timing = Timing::with_multiplier(extensions.raft_multiplier);
+    let start = |role| start_server(&config, role, timing, cluster.as_ref(), stop);
+    let server = OptionFuture::from(config.server.as_ref().map(start)).await.transpose()?;
     let link = Arc::new(ClientLink::default());
     let (node, mut client) =
         start_client(preparing, server.as_ref(), cluster.as_ref(), &link, stop).await?;
@@ -505,10 +506,11 @@ fn create_data_dir(config: &Config) -> anyhow::Result<()> {
 async fn start_server(
     config: &Config,
     role: &ServerRole,
+    timing: Timing,
     cluster: Option<&Cluster>,
     stop: &CancellationToken,
 ) -> anyhow::Result<Server> {
-    let raft = open_raft(config, role, cluster).await?;
+    let raft = open_raft(config, role, timing, cluster).await?;
     let server = Server::start(raft, server_config(config, role, cluster)?, stop);
     server.suspend_node_expiry();
     if !safe_defaults::includes_data_rules(config) {
@@ -528,6 +530,7 @@ async fn start_server(
 async fn open_raft(
     config: &Config,
     role: &ServerRole,
+    timing: Timing,
     cluster: Option<&Cluster>,
 ) -> anyhow::Result<RaftHandle> {
     let storage = if config.ephemeral {
@@ -543,7 +546,8 @@ async fn open_raft(
     let defaults = RaftConfig::in_memory();
     let transport = cluster.map_or(defaults.transport, Cluster::transport);
     let member = cluster::member(config);
-    Ok(stead_raft::open(RaftConfig { storage, member, bootstrap, transport, ..defaults }).await?)
+    let config = RaftConfig { storage, member, bootstrap, timing, transport, ..defaults };
+    Ok(stead_raft::open(config).await?)
 }
 
 fn server_config(

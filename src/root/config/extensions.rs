@@ -14,6 +14,8 @@ pub struct Extensions {
     pub filter_undeclared_ports: Option<bool>,
     /// The blocks of the `java`, `qemu` and `containerd-driver` plugins.
     pub plugins: PluginSettings,
+    /// `server.raft_multiplier`.
+    pub raft_multiplier: Option<u8>,
 }
 
 impl Extensions {
@@ -21,7 +23,9 @@ impl Extensions {
     pub fn new(files: &[(String, String)], ingress: SettingsExtensions) -> Self {
         let settings = super::changes::merge(files).ok();
         let plugins = settings.as_ref().map(super::plugin_settings::read).unwrap_or_default();
+        let raft_multiplier =
+            settings.as_ref().and_then(|it| super::server::raft_multiplier(it).ok()?);
         let filter_undeclared_ports = settings.and_then(|it| it.flag(super::ports::UNDECLARED));
-        Self { ingress, filter_undeclared_ports, plugins }
+        Self { ingress, filter_undeclared_ports, plugins, raft_multiplier }
     }
 }

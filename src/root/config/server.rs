@@ -47,6 +47,7 @@ impl ServerRole {
             "server.start_join",
         ])?;
         join.extend(options.join.iter().map(|server| address::server_rpc_addr(server)));
+        raft_multiplier(s)?;
         let explicit = options.bootstrap_expect.or(s.number("server.bootstrap_expect")?);
         if explicit == Some(0) && join.is_empty() {
             return Err(s.invalid("server.bootstrap_expect", "expected 1 (the default) or 3"));
@@ -134,6 +135,13 @@ impl ServerRole {
         }
         warnings
     }
+}
+
+/// Resolves the factor of Raft's timeouts, with Nomad's bounds. 0 selects the default.
+pub(super) fn raft_multiplier(s: &Settings) -> Result<Option<u8>> {
+    const PATH: &str = "server.raft_multiplier";
+    let factor = s.number::<u8>(PATH)?.filter(|factor| *factor != 0);
+    s.reject(factor > Some(10), PATH, "expected a value from 1 to 10").map(|()| factor)
 }
 
 /// Resolves the settings of the replication between regions.

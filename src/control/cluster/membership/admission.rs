@@ -9,7 +9,7 @@ use stead_sys::error::{Error, ErrorKind};
 use super::bootstrap_expect::{BootstrapState, PeerHello};
 use super::keys::ClusterKeys;
 use super::local_server::LocalServer;
-use super::protocol::{LIVENESS_TIMEOUT, identify};
+use super::protocol::LIVENESS_TIMEOUT;
 use crate::RpcError;
 
 /// Processes the hello of `other` and returns this server's own.
@@ -67,7 +67,8 @@ fn check_name(local: &LocalServer, new: &Member) -> Result<(), RpcError> {
     let progress = local.raft.progress();
     let is_alive = |known: &MemberStatus| {
         let silence = progress.get(&known.id).and_then(|progress| progress.silence);
-        known.is_leader || silence.is_some_and(|silence| silence < LIVENESS_TIMEOUT)
+        known.is_leader
+            || silence.is_some_and(|silence| silence < local.raft.scaled(LIVENESS_TIMEOUT))
     };
     let has_same_name = |known: &&MemberStatus| {
         known.member.name == new.name && known.member.address != new.address && is_alive(known)
@@ -104,7 +105,7 @@ async fn find_clone(local: &LocalServer, other: &PeerHello) -> Option<String> {
     }
     let known = local.raft.members().into_iter().find(|known| known.id == other.id)?;
     let at = known.member.address;
-    let found = identify(&local.peers, &at).await?;
+    let found = local.identify(&at).await?;
     (found.id == other.id && is_another(&found.process)).then_some(at)
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::links::Links;
 use super::local_server::LocalServer;
-use super::protocol::{LINKS_PATH, RPC_TIMEOUT, identify};
+use super::protocol::{LINKS_PATH, RPC_TIMEOUT};
 use super::server_health::{HealthProblem, PeerHealth};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
@@ -87,17 +87,17 @@ async fn step_down(server: &Server, health: &PeerHealth, links: &Links) {
 
 /// Collects the report of each server that responds. Older versions send none.
 async fn probe(local: &LocalServer) -> Links {
-    let addresses = &local.member_addresses();
+    let (addresses, timeout) = (&local.member_addresses(), local.raft.scaled(RPC_TIMEOUT));
     let reports = addresses.iter().map(|(id, address)| async move {
         if *id == local.raft.id() {
             return Some((*id, unreached(local, addresses).await));
         }
         let call = async {
             let conn = local.any_route.conn(address).await.ok()?;
-            conn.call::<_, (u64, BTreeSet<u64>)>(LINKS_PATH, addresses, RPC_TIMEOUT).await.ok()
+            conn.call::<_, (u64, BTreeSet<u64>)>(LINKS_PATH, addresses, timeout).await.ok()
         };
         // A server that lost its disk has a new ID at the old address.
-        tokio::time::timeout(RPC_TIMEOUT, call).await.ok()?.filter(|(sender, _)| sender == id)
+        tokio::time::timeout(timeout, call).await.ok()?.filter(|(sender, _)| sender == id)
     });
     Links(join_all(reports).await.into_iter().flatten().collect())
 }
@@ -109,7 +109,7 @@ pub(super) async fn unreached(
 ) -> BTreeSet<u64> {
     let probes = addresses.iter().map(|(id, address)| async move {
         let is_reached = *id == local.raft.id()
-            || identify(&local.peers, address).await.is_some_and(|hello| hello.id == *id);
+            || local.identify(address).await.is_some_and(|hello| hello.id == *id);
         (!is_reached).then_some(*id)
     });
     join_all(probes).await.into_iter().flatten().collect()

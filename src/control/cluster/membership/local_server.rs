@@ -7,7 +7,7 @@ use stead_raft::{Member, RaftHandle};
 use stead_sys::ids;
 
 use super::bootstrap_expect::{BootstrapState, DiscoveredPeers, PeerHello};
-use super::protocol::{HELLO_PATH, RPC_TIMEOUT};
+use super::protocol::{HELLO_PATH, LIVENESS_TIMEOUT, RPC_TIMEOUT, identify};
 use crate::rpc::peers::PeerPool;
 use crate::{RpcError, lock};
 
@@ -64,13 +64,18 @@ impl LocalServer {
         PeerHello { id, process, state: BootstrapState::Member, is_fenced, known }
     }
 
+    /// Returns the hello of the server at `address`, or `None` if no live server is there.
+    pub(super) async fn identify(&self, address: &str) -> Option<PeerHello> {
+        identify(&self.peers, address, self.raft.scaled(LIVENESS_TIMEOUT)).await
+    }
+
     /// Exchanges hellos with the server at `address`.
     pub(super) async fn greet(
         &self,
         address: &str,
         own: &PeerHello,
     ) -> Result<PeerHello, RpcError> {
-        self.peers.conn(address).await?.call(HELLO_PATH, own, RPC_TIMEOUT).await
+        self.peers.conn(address).await?.call(HELLO_PATH, own, self.raft.scaled(RPC_TIMEOUT)).await
     }
 
     /// Greets the server at `address`, and records its address and its peers.

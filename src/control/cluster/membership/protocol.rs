@@ -33,16 +33,20 @@ pub(super) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the address that the server at the other end of `conn` advertises.
 pub(crate) async fn advertised_address(conn: &RpcConnection) -> Result<String, RpcError> {
-    let hello: PeerHello = conn.call(IDENTIFY_PATH, &(), LIVENESS_TIMEOUT).await?;
+    let hello: PeerHello = conn.call(IDENTIFY_PATH, &(), RPC_TIMEOUT).await?;
     let address = hello.known.get(&hello.id).map(|member| member.address.clone());
     address.ok_or_else(|| RpcError::unavailable("the server sent no address"))
 }
 
 /// Returns the hello of the server at `address`, or `None` if no live server is there.
-pub(super) async fn identify(peers: &PeerPool, address: &str) -> Option<PeerHello> {
+pub(super) async fn identify(
+    peers: &PeerPool,
+    address: &str,
+    timeout: Duration,
+) -> Option<PeerHello> {
     let call = async {
         let conn = peers.conn(address).await?;
-        conn.call(IDENTIFY_PATH, &(), LIVENESS_TIMEOUT).await
+        conn.call(IDENTIFY_PATH, &(), timeout).await
     };
-    tokio::time::timeout(LIVENESS_TIMEOUT, call).await.ok()?.ok()
+    tokio::time::timeout(timeout, call).await.ok()?.ok()
 }

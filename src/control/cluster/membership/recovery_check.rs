@@ -8,7 +8,7 @@ use stead_sys::error::{self, Error, ErrorKind};
 
 use super::bootstrap_expect::BootstrapState;
 use super::local_server::LocalServer;
-use super::protocol::identify;
+use super::protocol::{RPC_TIMEOUT, identify};
 use crate::RpcError;
 use crate::rpc::peers::PeerPool;
 
@@ -48,7 +48,7 @@ pub(super) fn request_recovery(local: &LocalServer, directory: &Path) -> Result<
 pub async fn cancel_if_peers_returned(directory: &Path, peers: &PeerPool) {
     let lost_peers = stead_raft::peers_to_remove(directory);
     let probes = lost_peers.iter().map(|(id, address)| async move {
-        let found = identify(peers, address).await?;
+        let found = identify(peers, address, RPC_TIMEOUT).await?;
         // A server that lost its data has a new ID and nothing to lose.
         let is_reachable =
             found.id == *id && found.state == BootstrapState::Member && !found.is_fenced;

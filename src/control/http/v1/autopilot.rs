@@ -118,9 +118,10 @@ pub(crate) fn health_summary(cx: &Context) -> Result<(bool, usize), HttpError> {
 fn cluster_health(cx: &Context) -> Result<ClusterHealth, HttpError> {
     let settings: Settings = serde_json::from_value(config(cx)?).unwrap_or_default();
     let max_contact_age = duration::parse(&settings.last_contact_threshold).map(Nanos::to_std);
-    // Raft heartbeats are sent every 250 ms, so a lower threshold would flap.
-    let max_contact_age = max_contact_age.unwrap_or_default().max(Duration::from_secs(1));
     let raft = cx.server()?.raft();
+    // Raft heartbeats are sent every 250 ms, so a lower threshold would flap.
+    let max_contact_age =
+        max_contact_age.unwrap_or_default().max(raft.scaled(Duration::from_secs(1)));
     // Only this server's disk is checked here.
     let full = raft.disk_trouble().map(|_| raft.id().to_string());
     let is_ok = |server: &ServerHealth| {

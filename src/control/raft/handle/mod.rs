@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::Instant as _;
 use openraft::LinearizerOption;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::ReadPolicy;
@@ -22,7 +21,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::config::Timing;
 use super::disk_space::DiskSpace;
 use super::error::{OpenError, ProposeError, RpcError};
-use super::fencing::{Fence, FenceReason};
+use super::fencing::FenceReason;
 use super::leadership::Leadership;
 use super::log::{DiskState, LogStore};
 use super::members::{self, MemberChange, MemberStatus, MembershipError, Progress};
@@ -59,7 +58,7 @@ pub struct RaftHandle {
 #[derive(Debug)]
 struct Inner {
     id: u64,
-    handler: RpcHandler,
+    handler: Arc<RpcHandler>,
     log: LogStore,
     state_writer: Option<StateWriter>,
     proposals: mpsc::Sender<Proposal>,
@@ -70,15 +69,14 @@ struct Inner {
     snapshot_progress: SnapshotProgress,
     reached: ReachableSince,
     started: Timestamp,
-    fence: Arc<Fence>,
+    returned: watch::Sender<BTreeMap<String, bool>>,
     /// The reason with which the cluster rejected this server. Never held across an await.
     refusal: Mutex<Option<String>>,
     disk_space: DiskSpace,
-    timing: Timing,
     tasks: TaskSet,
 }
 
-fn is_only_voter(raft: &Openraft, id: u64) -> bool {
+pub(crate) fn is_only_voter(raft: &Openraft, id: u64) -> bool {
     let metrics = raft.server_metrics();
     let current = metrics.borrow_watched();
     let sets = current.membership_config.membership().get_joint_config();
@@ -120,11 +118,23 @@ impl RaftHandle {
         if !self.inner.leadership.borrow().is_leader() {
             return self.inner.handler.silence();
         }
-        let is_alone = self.is_alone();
-        let metrics = self.inner.handler.raft.metrics();
-        let current = metrics.borrow_watched();
-        let acked = current.last_quorum_acked.filter(|_| !is_alone);
-        acked.map(|at| at.into_inner().elapsed()).unwrap_or_default()
+        self.inner.handler.quorum_silence().filter(|_| !self.is_alone()).unwrap_or_default()
+    }
+
+    /// Extends a timeout that suits a LAN by the factor by which Raft's own timeouts are extended.
+    #[doc(hidden)]
+    pub fn scaled(&self, timeout: Duration) -> Duration {
+        let default = Duration::from_millis(Timing::default().election_max_ms);
+        timeout.mul_f64(self.lease().div_duration_f64(default).max(1.0))
+    }
+
+    fn lease(&self) -> Duration {
+        self.inner.handler.timers.lease()
+    }
+
+    /// Covers the lease, an election timeout and the election.
+    fn leaderless_timeout(&self) -> Duration {
+        LEADERLESS_TIMEOUT.max(self.lease() * 4)
     }
 
     /// Returns whether a leader is known and was in contact recently. A leader without a quorum may
@@ -132,14 +142,14 @@ impl RaftHandle {
     pub fn is_led(&self) -> bool {
         let is_known =
             !matches!(*self.inner.leadership.borrow(), Leadership::Follower { leader: None });
-        let timeout = Duration::from_millis(self.inner.timing.election_max_ms);
-        is_known && self.last_contact() <= timeout
+        is_known && self.last_contact() <= self.lease()
     }
 
     /// Returns whether this server holds the leader lease. Followers wait at least
     /// `election_min_ms` before electing another leader.
     pub fn is_sure_to_lead(&self) -> bool {
-        let timeout = Duration::from_millis(self.inner.timing.election_min_ms);
+        let timers = &self.inner.handler.timers;
+        let timeout = timers.election_min(timers.with(|latency, now| latency.agreed(now)));
         self.inner.leadership.borrow().is_leader() && self.last_contact() < timeout
     }
 
@@ -152,7 +162,7 @@ impl RaftHandle {
     /// Waiting for a leader is then pointless.
     pub fn is_lost(&self) -> bool {
         // A single voter always becomes leader, however long its log replay takes.
-        self.is_outcast() || !self.is_alone() && self.last_contact() > LEADERLESS_TIMEOUT
+        self.is_outcast() || !self.is_alone() && self.last_contact() > self.leaderless_timeout()
     }
 
     /// Returns whether the cluster rejected this server.
@@ -162,7 +172,7 @@ impl RaftHandle {
 
     /// Returns whether this server is fenced.
     pub fn is_outcast(&self) -> bool {
-        self.inner.fence.reason().is_some()
+        self.inner.handler.fence.reason().is_some()
     }
 
     /// Returns the servers that forced recoveries on this server removed, and that must be fenced.
@@ -170,10 +180,17 @@ impl RaftHandle {
         &self.inner.log.removed_peers().fenced
     }
 
+    /// Returns the names of the servers that run although a forced recovery removed them, each with
+    /// whether it is fenced. The caller that probes them keeps the list current.
+    #[doc(hidden)]
+    pub fn returned_servers(&self) -> &watch::Sender<BTreeMap<String, bool>> {
+        &self.inner.returned
+    }
+
     /// Fences this server, which a forced recovery on `survivor` removed. An earlier fence stays.
     pub fn fence_as_removed(&self, survivor: u64) {
         if !self.is_outcast() {
-            self.inner.fence.set(survivor, FenceReason::Recovered);
+            self.inner.handler.fence.set(survivor, FenceReason::Recovered);
         }
     }
 
@@ -182,7 +199,8 @@ impl RaftHandle {
         while !self.is_lost() {
             // Sleep until the earliest time at which that can happen.
             tokio::time::sleep(
-                LEADERLESS_TIMEOUT.saturating_sub(self.last_contact()) + LEADERLESS_POLL_SLACK,
+                self.leaderless_timeout().saturating_sub(self.last_contact())
+                    + LEADERLESS_POLL_SLACK,
             )
             .await;
         }
@@ -192,10 +210,8 @@ impl RaftHandle {
     /// replaced. On success, the local state contains every write acknowledged before the call.
     /// Call this only on the leader.
     pub async fn is_newest(&self) -> bool {
-        let mut policy = LinearizerOption::from(ReadPolicy::ReadIndex);
-        if !self.is_lost() {
-            policy = policy.with_wait_timeout(CONFIRM_TIMEOUT);
-        }
+        let timeout = if self.is_lost() { self.lease() } else { CONFIRM_TIMEOUT.max(self.lease()) };
+        let policy = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(timeout);
         self.is_alone() || self.inner.handler.raft.ensure_linearizable(policy).await.is_ok()
     }
 
@@ -222,11 +238,25 @@ impl RaftHandle {
         if let Some(disk_error) = self.fenced_error().or(disk_error) {
             return Err(disk_error);
         }
+        self.check_quorum().await?;
         let time = Timestamp(clock::unix_nanos());
         let command = Command { time, intent }.detached();
         let text = self.inner.log.is_durable().then(|| sparse_json::text(&command));
         let text = text.transpose().map_err(|error| ProposeError::Invalid(error.to_string()))?;
         self.propose_text(command, text).await.map_err(|error| self.with_cause(error))
+    }
+
+    /// Fails on a leader whose lease has expired and cannot be renewed. An entry that it appended
+    /// could commit long after its caller had received an error.
+    async fn check_quorum(&self) -> Result<(), ProposeError> {
+        let is_expired = || {
+            let is_leader = self.inner.leadership.borrow().is_leader();
+            is_leader && !self.is_alone() && !self.is_led()
+        };
+        if is_expired() && !Box::pin(self.is_newest()).await && is_expired() {
+            return Err(self.with_cause(ProposeError::no_quorum()));
+        }
+        Ok(())
     }
 
     /// Applies the proposal timeout to `proposal`. A proposal that times out may still commit
@@ -249,9 +279,10 @@ impl RaftHandle {
 
     /// Completes when waiting for a proposal has become pointless.
     async fn proposal_deadline(&self) {
+        let timeout = Duration::from_millis(self.inner.handler.timers.timing.propose_ms);
         tokio::select! {
             biased;
-            () = tokio::time::sleep(Duration::from_millis(self.inner.timing.propose_ms)) => {}
+            () = tokio::time::sleep(timeout) => {}
             () = self.lost(), if !self.is_alone() => {}
             () = self.disk_keeps_failing() => {}
         }
@@ -310,7 +341,7 @@ impl RaftHandle {
     }
 
     fn fenced_error(&self) -> Option<ProposeError> {
-        let reason = self.inner.fence.reason()?;
+        let reason = self.inner.handler.fence.reason()?;
         Some(ProposeError::Unavailable { reason: reason.message().to_owned() })
     }
 
@@ -332,7 +363,7 @@ impl RaftHandle {
 
     /// Describes why there is no quorum, and the remedy.
     pub fn quorum(&self) -> String {
-        if let Some(reason) = self.inner.fence.reason() {
+        if let Some(reason) = self.inner.handler.fence.reason() {
             return reason.message().to_owned();
         }
         if let Some(refusal) = lock(&self.inner.refusal).clone() {
@@ -344,7 +375,9 @@ impl RaftHandle {
         let voters = names.len();
         if voters == 0 {
             return "this server is not in a cluster yet and is waiting for its peers; hint: its log \
-             lists the servers discovered so far".to_owned();
+             lists the servers discovered so far; if they are gone for good, remove \
+             `server_join` and `bootstrap_expect` from its configuration, delete \
+             `servers.json` in its data directory and restart it".to_owned();
         }
         format!(
             "{} of {voters} voting servers must be reachable ({}); hint: start the others; if \
@@ -407,10 +440,9 @@ impl RaftHandle {
     /// Records or clears the cluster's rejection of this server. A rejected server starts no
     /// elections.
     pub fn note_refusal(&self, refusal: Option<String>) {
-        let elects = refusal.is_none() && self.inner.fence.reason().is_none();
         let before = std::mem::replace(&mut *lock(&self.inner.refusal), refusal.clone());
         if before != refusal {
-            self.inner.handler.raft.runtime_config().elect(elects);
+            self.inner.handler.timers.is_refused.store(refusal.is_some(), Ordering::Relaxed);
             refusal.inspect(|refusal| tracing::error!("{refusal}"));
         }
     }
@@ -430,10 +462,11 @@ impl RaftHandle {
         if matches!(change, MemberChange::TakeIn(..)) && !self.inner.log.is_durable() {
             return Err(MembershipError { attempt, reason: IN_MEMORY_ONLY.to_owned() });
         }
+        let failure = |error: ProposeError| MembershipError { attempt, reason: error.to_string() };
+        self.check_quorum().await.map_err(failure)?;
         let changing =
             self.inner.tasks.persist("members", change.commit(self.inner.handler.raft.clone()));
-        let changed = self.in_time(changing).await;
-        changed.map_err(|error| MembershipError { attempt, reason: error.to_string() })?
+        self.in_time(changing).await.map_err(failure)?
     }
 
     /// Starts a leadership transfer to another voter. [`RaftHandle::leadership`] reports the

@@ -19,13 +19,19 @@ use crate::config::{Bootstrap, RaftConfig, Retention, Storage, Timing};
 use crate::disk_space::DiskSpace;
 use crate::error::OpenError;
 use crate::fencing::Fence;
+use crate::latency::LEASE_ROUND_TRIPS;
 use crate::leadership::{self, Leadership};
 use crate::log::LogStore;
 use crate::net::{AckedLogIds, Network, ReachableSince, RpcHandler, SnapshotProgress};
 use crate::state_machine::StateMachine;
 use crate::state_writer::{self, StateWriter};
+use crate::timers::{self, Timers};
 use crate::types::Openraft;
 use crate::{log, members, proposer, recovery, storage_check};
+
+/// Timeout of a call, in configured leases. It bounds the round trip. An append that times out is
+/// sent again after a pause, so a short timeout only adds to the load of a slow peer.
+const CALL_TIMEOUT_LEASES: u64 = 4;
 
 /// Opens the storage, starts Raft and bootstraps a single-server cluster if configured. Returns as
 /// soon as the server can handle RPCs. Use [`RaftHandle::leadership`] to wait for a leader.
@@ -51,6 +57,7 @@ pub(crate) async fn start(
         Storage::Directory(path) => Some(path),
     };
     let fence = Arc::new(Fence::load(directory.as_deref()));
+    let timers = Arc::new(Timers::new(config.timing));
     let network = Network {
         own_id: id,
         transport: config.transport,
@@ -61,6 +68,7 @@ pub(crate) async fn start(
         fence: Arc::clone(&fence),
         log: log.clone(),
         acked: AckedLogIds::default(),
+        timers: Arc::clone(&timers),
     };
     leadership::skip_terms(&log, &mut machine)
         .await
@@ -69,7 +77,7 @@ pub(crate) async fn start(
         .await
         .map_err(|fatal| OpenError::Start(fatal.to_string()))?;
     if config.bootstrap == Bootstrap::Alone {
-        bootstrap(&raft, BTreeMap::from([(id, config.member)])).await?;
+        bootstrap(&raft, BTreeMap::from([(id, config.member.clone())])).await?;
     }
     if is_only_voter(&raft, id) {
         // The only voter need not wait for an election timeout.
@@ -85,27 +93,33 @@ pub(crate) async fn start(
     tasks.spawn("leadership", following);
     let (proposals, mailbox) = proposer::mailbox();
     tasks.spawn("proposer", proposer::run(raft.clone(), mailbox, tasks.stop_token()));
-    let handler = RpcHandler::new(id, raft, watch, log.clone(), Arc::clone(&fence));
-    let (in_flight, timing) = (AtomicUsize::new(0), config.timing);
+    let handler = Arc::new(RpcHandler::new(id, raft, watch, log.clone(), fence, timers));
+    spawn_timers(Arc::clone(&handler), &tasks);
     let inner = Inner {
         id,
         handler,
         log,
         state_writer,
         proposals,
-        in_flight,
+        in_flight: AtomicUsize::new(0),
         leadership,
         members,
         snapshot_progress,
         reached,
         started: Timestamp(clock::unix_nanos()),
-        fence,
+        returned: watch::Sender::default(),
         refusal: Mutex::default(),
         disk_space: DiskSpace::new(directory),
-        timing,
         tasks,
     };
     Ok(RaftHandle { inner: Arc::new(inner) })
+}
+
+fn spawn_timers(handler: Arc<RpcHandler>, tasks: &TaskSet) {
+    let stop = tasks.stop_token();
+    tasks.spawn("timers", async move {
+        stop.run_until_cancelled(timers::run(&handler)).await;
+    });
 }
 
 /// A server's log and state, before Raft is started on them.
@@ -190,5 +204,14 @@ fn settings(timing: Timing, retention: Retention) -> Result<Config, OpenError> {
         log_stage_capacity: Some(64),
         ..Config::default()
     };
-    config.validate().map_err(|error| OpenError::Timing(error.to_string()))
+    let config = config.validate().map_err(|error| OpenError::Timing(error.to_string()))?;
+    // `timers` applies the timing. openraft uses the first two values as the timeouts of its calls.
+    let call_ms = timing.election_max_ms.saturating_mul(CALL_TIMEOUT_LEASES);
+    Ok(Config {
+        heartbeat_interval: call_ms,
+        election_timeout_min: call_ms.saturating_add(1),
+        election_timeout_max: call_ms.saturating_mul(LEASE_ROUND_TRIPS.into()),
+        enable_tick: false,
+        ..config
+    })
 }

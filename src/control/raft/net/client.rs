@@ -29,7 +29,8 @@ use crate::fencing::{Fence, FenceReason};
 use crate::format::{DecodeError, FORMAT};
 use crate::lock;
 use crate::log::{LogStore, estimated_size};
-use crate::members::MemberStatus;
+use crate::members::{MemberStatus, Role};
+use crate::timers::Timers;
 use crate::types::{LogId, Member, Snapshot, Types, Vote};
 
 /// Timeout of one snapshot chunk.
@@ -37,10 +38,6 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Extra timeout per byte of entries. 200 kB/s allows for a link between two home connections.
 const TIMEOUT_PER_BYTE: Duration = Duration::from_micros(5);
-
-/// Heartbeat intervals that a peer has to store entries. An append that times out is sent again
-/// after a pause, so a short timeout only adds to the load of a slow peer.
-const STORE_INTERVALS: u32 = 12;
 
 /// Returns the timeout of a call that openraft cancels itself. It ends just before that, so that
 /// the failure is recorded.
@@ -66,6 +63,7 @@ pub(crate) struct Network {
     pub(crate) log: LogStore,
     /// Entries that each peer has acknowledged.
     pub(crate) acked: AckedLogIds,
+    pub(crate) timers: Arc<Timers>,
 }
 
 /// Since when each peer has been reachable, or `None` if its last RPC failed. Never held across an
@@ -158,6 +156,34 @@ impl Client {
         serde_json::from_slice(&reply).map_err(CallError::Decode)
     }
 
+    /// Sends a call without entries, and records its response time.
+    async fn timed_call<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        kind: RpcKind,
+        body: Q,
+        option: &RPCOption,
+    ) -> Result<A, CallError> {
+        let timers = &self.network.timers;
+        // The first response after an outage includes the rest of that outage.
+        let was_reached = matches!(lock(&self.network.reached).get(&self.target), Some(Some(_)));
+        let sent = timers.now();
+        let reply = self.call(kind, body, before_cancellation(option)).await?;
+        // A response after the timeout means that this process was suspended.
+        if was_reached && timers.now() < sent + option.hard_ttl() {
+            let is_voter = self.is_voter();
+            timers.with(|latency, now| latency.record(self.target, is_voter, sent, now));
+        }
+        Ok(reply)
+    }
+
+    fn is_voter(&self) -> bool {
+        self.network
+            .members
+            .borrow()
+            .iter()
+            .any(|it| it.id == self.target && it.role == Role::Voter)
+    }
+
     /// Records the peer's reachability and logs changes.
     fn record(&self, error: Option<&TransportError>) {
         let mut reached = lock(&self.network.reached);
@@ -230,16 +256,22 @@ impl RaftNetworkV2<Types> for Client {
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let acked = self.network.acked.get(self.target, &request.vote);
         let leader = LeaderView { acked, last: self.network.log.last() };
-        let body = AppendEntriesMsg::from_request(&request, leader).map_err(CallError::Entry)?;
+        let mut body =
+            AppendEntriesMsg::from_request(&request, leader).map_err(CallError::Entry)?;
+        let lease = self.network.timers.with(|latency, now| latency.needed(Some(self.target), now));
+        body.lease_ms = u32::try_from(lease.as_millis()).unwrap_or(u32::MAX);
         let bytes: usize = request.entries.iter().map(estimated_size).sum();
         let transfer_time =
             TIMEOUT_PER_BYTE.saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX));
-        let timeout = if request.entries.is_empty() {
-            before_cancellation(&option)
+        let reply: AppendEntriesReply = if request.entries.is_empty() {
+            self.timed_call(RpcKind::Append, body, &option).await?
         } else {
-            option.hard_ttl().saturating_mul(STORE_INTERVALS).saturating_add(transfer_time)
+            self.call(RpcKind::Append, body, option.hard_ttl().saturating_add(transfer_time))
+                .await?
         };
-        let reply: AppendEntriesReply = self.call(RpcKind::Append, body, timeout).await?;
+        if self.is_voter() {
+            self.network.timers.with(|latency, now| latency.agree(lease, now));
+        }
         let upto = match &reply {
             AppendEntriesReply::All => {
                 request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
@@ -257,7 +289,7 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let body = VoteMsg::from(&request);
-        let reply: VoteReply = self.call(RpcKind::Vote, body, before_cancellation(&option)).await?;
+        let reply: VoteReply = self.timed_call(RpcKind::Vote, body, &option).await?;
         Ok(reply.into())
     }
 
@@ -267,8 +299,7 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let body = VoteMsg::from(&request);
-        let reply: VoteReply =
-            self.call(RpcKind::PreVote, body, before_cancellation(&option)).await?;
+        let reply: VoteReply = self.timed_call(RpcKind::PreVote, body, &option).await?;
         Ok(reply.into())
     }
 

@@ -1,15 +1,17 @@
 //! Inbound Raft RPCs.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, VoteRequest,
+};
+use openraft::{Instant as _, ServerState};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stead_state::Watch;
-use stead_sys::clock;
 use tokio::sync::Mutex;
 
 use super::snapshot::{self, PartialSnapshot};
@@ -21,7 +23,9 @@ use super::{RpcKind, divergence};
 use crate::error::RpcError;
 use crate::fencing::Fence;
 use crate::format::{DecodeError, StoredLogId, StoredVote};
+use crate::handle::is_only_voter;
 use crate::log::LogStore;
+use crate::timers::Timers;
 use crate::types::{Openraft, Snapshot, Types, Vote};
 use crate::{lock, members};
 
@@ -32,12 +36,13 @@ pub(crate) struct RpcHandler {
     pub(crate) raft: Openraft,
     pub(crate) watch: Watch,
     log: LogStore,
-    fence: Arc<Fence>,
+    pub(crate) fence: Arc<Fence>,
+    pub(crate) timers: Arc<Timers>,
     /// The snapshot being received. Held while a chunk is added and during installation, so that
     /// two senders cannot interleave.
     incoming: Mutex<Option<PartialSnapshot>>,
     /// Time of the last message from a leader. Never held across an await.
-    last_contact: std::sync::Mutex<Instant>,
+    last_contact: std::sync::Mutex<Duration>,
 }
 
 impl RpcHandler {
@@ -47,18 +52,47 @@ impl RpcHandler {
         watch: Watch,
         log: LogStore,
         fence: Arc<Fence>,
+        timers: Arc<Timers>,
     ) -> Self {
-        let last_contact = std::sync::Mutex::new(clock::monotonic());
-        Self { own_id, raft, watch, log, fence, incoming: Mutex::default(), last_contact }
+        let last_contact = std::sync::Mutex::new(timers.now());
+        Self { own_id, raft, watch, log, fence, timers, incoming: Mutex::default(), last_contact }
     }
 
     /// Returns the time since the last message from a leader, or since startup if there was none.
     pub(crate) fn silence(&self) -> Duration {
-        clock::monotonic() - *lock(&self.last_contact)
+        self.timers.now().saturating_sub(*lock(&self.last_contact))
+    }
+
+    /// On the leader, returns the age of the newest message that a quorum has acknowledged.
+    pub(crate) fn quorum_silence(&self) -> Option<Duration> {
+        let metrics = self.raft.metrics();
+        let current = metrics.borrow_watched();
+        current.last_quorum_acked.map(|at| at.into_inner().elapsed())
+    }
+
+    /// Handles a vote or a pre-vote, with the current lease in place of openraft's fixed one. A
+    /// fenced server grants neither, so that it completes no quorum of its old membership.
+    async fn vote(&self, kind: RpcKind, body: &[u8]) -> Result<VoteReply, RpcError> {
+        let mut request: VoteRequest<Types> = self.open::<VoteMsg>(body)?.into();
+        // Has no effect, and returns this server's vote and last entry.
+        let mut reply = self.raft.pre_vote(request.clone()).await.map_err(stopped)?;
+        let leads = self.raft.server_metrics().borrow_watched().state == ServerState::Leader;
+        let silence = if leads { self.quorum_silence() } else { Some(self.silence()) };
+        let is_leased = reply.vote.committed && silence.is_some_and(|it| it <= self.timers.lease())
+            || leads && is_only_voter(&self.raft, self.own_id);
+        let may_vote = (request.leadership_transfer || !is_leased) && self.fence.reason().is_none();
+        if may_vote && kind == RpcKind::Vote {
+            // The flag only skips openraft's check of the lease.
+            request.leadership_transfer = true;
+            return Ok(self.raft.vote(request).await.map_err(stopped)?.into());
+        }
+        reply.vote_granted =
+            may_vote && request.last_log_id >= reply.last_log_id && request.vote >= reply.vote;
+        Ok(reply.into())
     }
 
     fn record_contact(&self) {
-        *lock(&self.last_contact) = clock::monotonic();
+        *lock(&self.last_contact) = self.timers.now();
     }
 
     fn open<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, RpcError> {
@@ -78,7 +112,7 @@ impl RpcHandler {
     /// Decodes an `AppendEntries` request and checks it for divergence.
     async fn checked_append(&self, body: &[u8]) -> Result<AppendEntriesRequest<Types>, RpcError> {
         let append = self.open::<AppendEntriesMsg>(body)?;
-        let leader = append.leader_view();
+        let (leader, lease) = (append.leader_view(), Duration::from_millis(append.lease_ms.into()));
         let request = append.into_request().map_err(malformed_entry)?;
         let applied = self.raft.metrics().borrow_watched().last_applied;
         // A read error surfaces when the entries are written.
@@ -91,7 +125,13 @@ impl RpcHandler {
         if let Some(reason) = divergence.filter(|_| !is_replaced) {
             self.fence.set(request.vote.leader_id.node_id, reason);
         }
-        self.check_not_barred().map(|()| request)
+        self.check_not_barred()?;
+        if !is_replaced {
+            // The lease starts now, although the response may wait for the disk.
+            self.record_contact();
+            self.timers.with(|latency, now| latency.agree(lease, now));
+        }
+        Ok(request)
     }
 }
 
@@ -118,14 +158,7 @@ async fn dispatch(handler: &RpcHandler, kind: RpcKind, body: &[u8]) -> Result<By
             }
             encode(&AppendEntriesReply::from(reply))
         }
-        RpcKind::Vote => {
-            let request = handler.open::<VoteMsg>(body)?.into();
-            encode(&VoteReply::from(handler.raft.vote(request).await.map_err(stopped)?))
-        }
-        RpcKind::PreVote => {
-            let request = handler.open::<VoteMsg>(body)?.into();
-            encode(&VoteReply::from(handler.raft.pre_vote(request).await.map_err(stopped)?))
-        }
+        RpcKind::Vote | RpcKind::PreVote => encode(&handler.vote(kind, body).await?),
         RpcKind::Snapshot => {
             encode(&install_chunk(handler, handler.open::<InstallSnapshotMsg>(body)?).await?)
         }

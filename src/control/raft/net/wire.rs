@@ -77,6 +77,9 @@ pub(super) struct AppendEntriesMsg {
     /// The leader's own last entry. Absent on older servers.
     #[serde(default)]
     pub(super) last: Option<StoredLogId>,
+    /// The lease that the leader needs, in milliseconds. Absent on older servers.
+    #[serde(default)]
+    pub(super) lease_ms: u32,
 }
 
 impl AppendEntriesMsg {
@@ -95,6 +98,7 @@ impl AppendEntriesMsg {
                 .collect::<Result<_, _>>()?,
             known: leader.acked.map(StoredLogId::from),
             last: leader.last.map(StoredLogId::from),
+            lease_ms: 0,
         })
     }
 

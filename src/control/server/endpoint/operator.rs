@@ -74,6 +74,11 @@ impl Server {
         raft.members().into_iter().map(health).collect()
     }
 
+    /// Whether the server responded recently enough to be a transfer target.
+    fn is_responsive(&self, progress: &Progress) -> bool {
+        progress.silence.is_some_and(|silence| silence < self.raft().scaled(MAX_CONTACT_AGE))
+    }
+
     fn find_server(&self, id: &str) -> Result<MemberStatus, ServerError> {
         let members = self.raft().members();
         members
@@ -124,8 +129,9 @@ impl Server {
     /// voter's ID. An upgraded server is preferred.
     pub async fn retire(&self, may_lead: impl Fn(u64) -> bool) {
         let reached = self.raft().progress();
-        let last_index =
-            |member: &MemberStatus| reached.get(&member.id).filter(|p| is_responsive(p))?.index;
+        let last_index = |member: &MemberStatus| {
+            reached.get(&member.id).filter(|p| self.is_responsive(p))?.index
+        };
         let others = self.raft().members().into_iter();
         let others = others.filter(|member| {
             member.role == Role::Voter && !member.is_leader && may_lead(member.id)
@@ -153,7 +159,7 @@ impl Server {
         gate::check_member(&self.state(), &server.member).map_err(ServerError::Conflict)?;
         let last = self.raft().stats().last_log_index;
         let is_current = |progress: &Progress| {
-            is_responsive(progress)
+            self.is_responsive(progress)
                 && progress.index.is_some_and(|index| last.saturating_sub(index) <= MAX_LAG_ENTRIES)
         };
         if !self.raft().progress().get(&server.id).is_some_and(is_current) {
@@ -183,7 +189,9 @@ impl Server {
         }
         gate::check_member(&self.state(), &server.member).map_err(ServerError::Conflict)?;
         // The leader steps down immediately, even if the target is unreachable, so check first.
-        if self.is_leading() && !self.raft().progress().get(&server.id).is_some_and(is_responsive) {
+        if self.is_leading()
+            && !self.raft().progress().get(&server.id).is_some_and(|it| self.is_responsive(it))
+        {
             let text = format!(
                 "failed to transfer leadership: server `{}` is unreachable; hint: `stead \
                  operator autopilot health` lists the healthy servers",
@@ -197,7 +205,8 @@ impl Server {
             Leadership::Leader { .. } => false,
             Leadership::Follower { leader } => leader.as_ref().is_some_and(|l| l.id == server.id),
         });
-        if tokio::time::timeout(TRANSFER_TIMEOUT, leads).await.is_ok_and(|led| led.is_ok()) {
+        let timeout = self.raft().scaled(TRANSFER_TIMEOUT);
+        if tokio::time::timeout(timeout, leads).await.is_ok_and(|led| led.is_ok()) {
             return Ok(());
         }
         let text = format!(
@@ -206,9 +215,4 @@ impl Server {
         );
         Err(ServerError::Conflict(text))
     }
-}
-
-/// Whether the server responded recently enough to be a transfer target.
-fn is_responsive(progress: &Progress) -> bool {
-    progress.silence.is_some_and(|silence| silence < MAX_CONTACT_AGE)
 }

@@ -256,3 +256,30 @@ async fn voter_change_times_out_on_a_partitioned_leader() {
     assert!(matches!(result, Ok(Err(_))), "{result:?}");
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn timing_follows_a_round_trip_above_the_election_timeout() {
+    let mut cluster = TestCluster::start().await;
+    *cluster.net.delay.lock().unwrap() = Duration::from_millis(quick().election_max_ms + 50);
+    let old = cluster.leader().await;
+    for _ in 0..3 {
+        assert!(old.is_newest().await);
+    }
+    cluster.kill(old.id()).await;
+
+    let new = cluster.leader().await;
+    let term = new.stats().term;
+    put(&new, "k", 1).await;
+    assert!(new.is_newest().await);
+    assert!(cluster.servers.values().all(RaftHandle::is_led));
+    assert_eq!(new.stats().term, term);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn multiplier_extends_the_timeouts() {
+    let timing = Timing::with_multiplier(Some(5));
+    let server = open(RaftConfig { timing, ..RaftConfig::in_memory() }).await.unwrap();
+    assert_eq!(server.scaled(Duration::from_secs(1)), Duration::from_secs(5));
+    server.shutdown().await;
+}

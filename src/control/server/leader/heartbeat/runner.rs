@@ -107,8 +107,8 @@ pub(crate) async fn run(
             tasks.spawn("missed heartbeat", async move {
                 // A late confirmation would not prove that this server had a quorum when the
                 // heartbeat was due.
-                let has_quorum =
-                    tokio::time::timeout(QUORUM_CHECK_TIMEOUT, server.raft().is_newest()).await;
+                let timeout = server.raft().scaled(QUORUM_CHECK_TIMEOUT);
+                let has_quorum = tokio::time::timeout(timeout, server.raft().is_newest()).await;
                 let outcome = if has_quorum == Ok(true) {
                     on_missed_heartbeat(&server, &node).await.map(|wait| Event::Recheck(node, wait))
                 } else {
