@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::fencing::{Fence, FenceNotice};
 use super::log::LogStore;
-use super::members::{MemberStatus, finish_joint_change, is_changing, list, peer};
+use super::members::{MemberChange, MemberStatus, finish_joint_change, is_changing, list, peer};
 use super::state_machine::StateMachine;
 use super::types::{Member, Openraft, Vote};
 
@@ -69,7 +69,7 @@ pub struct Peer {
 /// leader.
 pub(crate) async fn follow(
     raft: Openraft,
-
+    own: Peer,
     leadership: watch::Sender<Leadership>,
     members: watch::Sender<Vec<MemberStatus>>,
     fence: Arc<Fence>,
@@ -79,7 +79,7 @@ pub(crate) async fn follow(
     let mut metrics = raft.server_metrics();
     loop {
         let notice = *notices.borrow_and_update();
-        let (state, leader, term, is_readmitted) = {
+        let (state, leader, term, count, is_readmitted) = {
             let current = metrics.borrow_watched();
             let term = current.vote.leader_id.term;
             let membership = current.membership_config.membership();
@@ -87,7 +87,7 @@ pub(crate) async fn follow(
             let is_readmitted = notice.is_some_and(|FenceNotice { by, reason }| {
                 follows && !reason.is_barred() && membership.get_node(&by).is_none()
             });
-            (current.state, current.current_leader, term, is_readmitted)
+            (current.state, current.current_leader, term, membership.nodes().count(), is_readmitted)
         };
         if is_readmitted {
             fence.lift();
@@ -113,6 +113,9 @@ pub(crate) async fn follow(
                 }
             };
             if is_known || ready.await {
+                if !is_known && count == 1 {
+                    update_record(&raft, &own).await;
+                }
                 leading
             } else {
                 is_settled = false;
@@ -131,6 +134,17 @@ pub(crate) async fn follow(
             Ok(()) = notices.changed() => {}
             // Cancel-safe: the next iteration reads the latest metrics.
             changed = metrics.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// Commits a single server's new name or address. Without RPC, it runs no discovery that would.
+async fn update_record(raft: &Openraft, own: &Peer) {
+    if peer(raft, own.id).is_some_and(|known| known != *own) {
+        let update = MemberChange::Update(own.id, own.member.clone()).commit(raft.clone());
+        // A timeout leaves the change in flight.
+        if let Ok(Err(error)) = tokio::time::timeout(BARRIER_TIMEOUT, Box::pin(update)).await {
+            tracing::warn!(%error, "failed to record this server's address");
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::disk_space::DiskSpace;
 use crate::error::OpenError;
 use crate::fencing::Fence;
 use crate::latency::LEASE_ROUND_TRIPS;
-use crate::leadership::{self, Leadership};
+use crate::leadership::{self, Leadership, Peer};
 use crate::log::LogStore;
 use crate::net::{AckedLogIds, Network, ReachableSince, RpcHandler, SnapshotProgress};
 use crate::state_machine::StateMachine;
@@ -87,9 +87,9 @@ pub(crate) async fn start(
     let tasks = TaskSet::new("raft", &CancellationToken::new());
     let (leadership_tx, leadership) = watch::channel(Leadership::Follower { leader: None });
     members_tx.send_replace(members::list(&raft));
-    let stop = tasks.stop_token();
+    let (own, stop) = (Peer { id, member: config.member }, tasks.stop_token());
     let following =
-        leadership::follow(raft.clone(), leadership_tx, members_tx, Arc::clone(&fence), stop);
+        leadership::follow(raft.clone(), own, leadership_tx, members_tx, Arc::clone(&fence), stop);
     tasks.spawn("leadership", following);
     let (proposals, mailbox) = proposer::mailbox();
     tasks.spawn("proposer", proposer::run(raft.clone(), mailbox, tasks.stop_token()));

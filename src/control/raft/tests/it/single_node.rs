@@ -142,3 +142,19 @@ async fn writes_resume_after_a_full_disk() {
     // A clone of the handle may keep the files open briefly.
     nix::mount::umount2(dir.path(), nix::mount::MntFlags::MNT_DETACH).unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn single_server_records_its_new_address() {
+    let dir = tempfile::tempdir().unwrap();
+    for name in ["old", "new"] {
+        let storage = Storage::Directory(dir.path().to_owned());
+        let server = open(RaftConfig { storage, member: member(name), ..RaftConfig::in_memory() })
+            .await
+            .unwrap();
+        wait_until_leader(&server).await;
+        let mut members = server.follow_members();
+        let recorded = members.wait_for(|all| all.iter().any(|it| it.member == member(name)));
+        drop(tokio::time::timeout(TIMEOUT, recorded).await.unwrap().unwrap());
+        server.shutdown().await;
+    }
+}
