@@ -258,6 +258,7 @@ impl Cluster {
             self.connect_to_peers(server, move |address| dialer.connect_to(address));
         } else {
             let servers = self.servers.clone();
+            let dialer = dialer.relaying_recoveries(servers.clone());
             let changes = servers.subscribe();
             let all = move || servers.all();
             self.tasks.spawn(

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use stead_testkit::lab::{Agent, Lan, eventually};
 
+use super::alerts::{URL, await_alert, receiver_on};
 use super::cluster::three;
 use super::forwarding::assert_response_contains;
 use super::resize::votes;
@@ -165,4 +166,40 @@ fn node_without_servers_fails_fast() {
     server.spawn();
     server.wait_for_leader();
     client.ok(&["var", "put", "a", "k=v"]);
+}
+
+#[test]
+fn client_fences_old_servers_while_the_survivor_is_down() {
+    let Some(lan) = Lan::new(STEAD) else { return };
+    let mut servers = three(&lan);
+    let (last, others) = servers.split_first_mut().unwrap();
+    let receivers = [receiver_on(last)];
+    last.ok(&["alert", "add", "webhook", URL]);
+    others.iter_mut().for_each(Agent::kill);
+    last.kill();
+    last.job("data/server/peers.json", r#"["10.88.0.1:4647"]"#);
+    last.spawn();
+    let mut client = lan.client_of(last);
+    eventually("the client has stored the notice", || {
+        let stored = std::fs::read_to_string(client.dir().join("data/servers.json")).ok()?;
+        stored.contains("survivor").then_some(())
+    });
+
+    // With no witness, the old servers form a quorum.
+    last.kill();
+    client.kill();
+    others.iter_mut().for_each(Agent::spawn);
+    let write = ["var", "put", "-force", "a", "k=old"];
+    eventually("the old servers lead", || others[0].cli(&write).status.success().then_some(()));
+    client.spawn();
+    for other in &*others {
+        other.wait_for_log(&["removed by a forced recovery"]);
+        other.fails(&write, "removed by a forced recovery");
+    }
+
+    last.spawn();
+    let subject = format!("removed server {}", others[0].name());
+    await_alert(&receivers, &subject, "firing");
+    others[0].kill();
+    await_alert(&receivers, &subject, "resolved");
 }

@@ -17,7 +17,6 @@ use stead_sys::tasks::CancellationToken;
 use super::bootstrap_expect::{BootstrapDecision, BootstrapState, PeerHello};
 use super::keys::ClusterKeys;
 use super::local_server::LocalServer;
-use super::recovery_notice;
 use crate::rpc::server_addresses::ServerAddresses;
 use crate::{RpcError, lock};
 
@@ -106,13 +105,12 @@ impl Bootstrapper {
                  in their data directories"
             );
         }
-        let notices = Box::pin(recovery_notice::announce(&self.local, &self.peer_addresses));
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
             // Cancel-safe: these loops only read and send queries.
             () = self.detect_removal() => {}
-            ((), ()) = futures::future::join(self.persist_peers(), notices) => {}
+            () = self.persist_peers() => {}
         }
     }
 

@@ -22,7 +22,7 @@ mod local_server;
 mod protocol;
 mod reconnect;
 pub mod recovery_check;
-mod recovery_notice;
+pub(crate) mod recovery_notice;
 mod resize;
 mod server_health;
 
@@ -30,13 +30,14 @@ use std::sync::Arc;
 
 use bootstrap::Bootstrapper;
 pub use bootstrap_expect::BootstrapState;
+use bootstrap_expect::PeerHello;
 use bytes::Bytes;
 use connectivity::Connectivity;
 use futures::stream::BoxStream;
 pub use keys::ClusterKeys;
 pub use local_server::LocalServer;
 use protocol::{HEALTH_PATH, IDENTIFY_PATH, LINKS_PATH, SHARE_KEY_PATH};
-pub(crate) use protocol::{MEMBERSHIP_PREFIX, advertised_address};
+pub(crate) use protocol::{MEMBERSHIP_PREFIX, RECOVERED_PATH, advertised_address};
 use server_health::{HealthProblem, PeerHealth};
 use stead_http::middleware::forward::ResizeProgress;
 use stead_http::node_api::NodeApiError;
@@ -76,6 +77,13 @@ impl Membership {
 
     /// Starts peer discovery at the addresses in `seeds`, and the health probes.
     pub fn spawn_loops(&self, server: &Server, seeds: Vec<String>, tasks: &TaskSet) {
+        let (local, servers) = (self.local.clone(), self.bootstrapper.peer_addresses.clone());
+        self.record_recovery([servers.advertised(), servers.former()].concat());
+        let stop = tasks.stop_token();
+        tasks.spawn("recovery notices", async move {
+            let relay = recovery_notice::relay(&local.any_route, &servers, Some(&local));
+            stop.run_until_cancelled(Box::pin(relay)).await;
+        });
         tasks.spawn("bootstrap", self.bootstrapper.clone().run(seeds, tasks.stop_token()));
         let (local, health) = (self.local.clone(), self.health.clone());
         let probes = server_health::watch(local, health, server.clone(), tasks.stop_token());
@@ -120,14 +128,15 @@ impl Membership {
                 let unreached = connectivity::unreached(&self.local, &addresses).await;
                 serde_json::to_vec(&(self.local.raft.id(), unreached))
             }
-            protocol::RECOVERED_PATH => {
-                let notice = serde_json::from_slice(body).map_err(invalid)?;
-                recovery_notice::accept(&self.local, &self.bootstrapper.peer_addresses, notice);
-                serde_json::to_vec(&())
-            }
             IDENTIFY_PATH => serde_json::to_vec(&self.local.hello()),
             _ => {
-                let other = serde_json::from_slice(body).map_err(invalid)?;
+                let other: PeerHello = serde_json::from_slice(body).map_err(invalid)?;
+                if self.local.raft.removed_by_recovery().contains(&other.id) {
+                    // The removed servers may have new addresses.
+                    self.record_recovery(
+                        other.known.values().map(|it| it.address.clone()).collect(),
+                    );
+                }
                 serde_json::to_vec(&admission::handle_hello(&self.local, &self.keys, &other).await?)
             }
         };

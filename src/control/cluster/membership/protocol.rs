@@ -23,8 +23,8 @@ pub(super) const HEALTH_PATH: &str = "/founding/look";
 pub(super) const CLOCK_PATH: &str = "/founding/clock";
 /// Returns the recipient's ID, and which of the given servers it cannot connect to.
 pub(super) const LINKS_PATH: &str = "/founding/links";
-/// Delivers a `RecoveryNotice`.
-pub(super) const RECOVERED_PATH: &str = "/founding/recovered";
+/// Delivers a `RecoveryNotice`. The only one of these RPCs that a client may send.
+pub(crate) const RECOVERED_PATH: &str = "/founding/recovered";
 
 /// Timeout of one membership RPC.
 pub(super) const RPC_TIMEOUT: Duration = Duration::from_secs(2);

@@ -22,8 +22,11 @@ use super::connection::{
     connect, with_timeout,
 };
 use super::node_endpoint::{NodeCredentials, ReverseHello};
+use super::peers::PeerPool;
 use super::registration_status::RegistrationStatus;
 use super::server::{API_PREFIX, error_response};
+use super::server_addresses::ServerAddresses;
+use crate::membership::recovery_notice::{self, RecoveryNotice};
 use crate::pki::tls::Tls;
 use crate::{Body, ErrorBody, RpcError, full_body, rpc_response};
 
@@ -32,8 +35,8 @@ const RECONNECT_BACKOFF: Backoff =
     Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// Concurrent requests per server. Each followed log uses one.
 const MAX_CONCURRENT_STREAMS: u32 = 256;
-/// Size limit of a server's rejection message.
-const MAX_REJECTION_BYTES: usize = 64 * 1024;
+/// Size limit of a server's welcome or rejection message.
+const MAX_MESSAGE_BYTES: usize = 64 * 1024;
 
 /// Dials servers and serves their requests. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
@@ -43,6 +46,8 @@ pub struct ReverseDialer {
     routes: Router,
     /// Records whether the servers accept this node.
     registration: RegistrationStatus,
+    /// Stores the notices of forced recoveries, on a client-only agent.
+    servers: Option<ServerAddresses>,
     tasks: TaskSet,
 }
 
@@ -53,7 +58,14 @@ impl ReverseDialer {
             process: stead_sys::ids::uuid(),
             claim: String::new(),
         };
-        Self { tls, hello, routes, registration: RegistrationStatus::default(), tasks }
+        Self {
+            tls,
+            hello,
+            routes,
+            registration: RegistrationStatus::default(),
+            servers: None,
+            tasks,
+        }
     }
 
     /// Records the servers' decisions in `registration`.
@@ -66,6 +78,19 @@ impl ReverseDialer {
     #[must_use]
     pub fn with_claim(mut self, claim: &str) -> Self {
         claim.clone_into(&mut self.hello.claim);
+        self
+    }
+
+    /// Stores the notices of forced recoveries in `servers`, and relays them to the removed servers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn relaying_recoveries(mut self, servers: ServerAddresses) -> Self {
+        self.servers = Some(servers.clone());
+        let (pool, stop) =
+            (PeerPool::new(self.tls.clone(), self.tasks.clone()), self.tasks.stop_token());
+        self.tasks.spawn("recovery notices", async move {
+            stop.run_until_cancelled(Box::pin(recovery_notice::relay(&pool, &servers, None))).await;
+        });
         self
     }
 
@@ -141,10 +166,20 @@ impl ReverseDialer {
             "/welcome" => {
                 accepted.store(true, Ordering::Relaxed);
                 self.registration.record(Ok(()));
+                if let Some(servers) = &self.servers {
+                    let body =
+                        collect(request.into_body(), MAX_MESSAGE_BYTES).await.unwrap_or_default();
+                    // Older servers send `null`.
+                    for notice in
+                        serde_json::from_slice::<Vec<RecoveryNotice>>(&body).unwrap_or_default()
+                    {
+                        servers.add_recovery(notice);
+                    }
+                }
                 Response::new(full_body("null"))
             }
             "/refused" => {
-                let rejection = collect(request.into_body(), MAX_REJECTION_BYTES).await.ok();
+                let rejection = collect(request.into_body(), MAX_MESSAGE_BYTES).await.ok();
                 let rejection =
                     rejection.and_then(|body| serde_json::from_slice::<ErrorBody>(&body).ok());
                 if let Some(refusal) = rejection.map(RpcError::from) {

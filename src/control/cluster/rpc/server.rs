@@ -37,7 +37,7 @@ use super::node_endpoint::{self, ReverseHello};
 use super::reject_log::RejectLogLimiter;
 use super::server_picker::LeaderPicker;
 use crate::federation::{Federation, LEADER_PREFIX};
-use crate::membership::{MEMBERSHIP_PREFIX, Membership};
+use crate::membership::{MEMBERSHIP_PREFIX, Membership, RECOVERED_PATH};
 use crate::pki::ca::CertificateAuthority;
 use crate::pki::enroll::{self, ENROLL_PATH};
 use crate::pki::renew::{self, RENEW_PATH};
@@ -246,7 +246,8 @@ impl RpcServer {
         let credentials = hello.proof.clone();
         let conn = conn.with_name(format!("node {}", credentials.node.short()));
         let generation = self.nodes.add(hello, conn.clone());
-        conn.call("/welcome", &(), HANDSHAKE_TIMEOUT).await.unwrap_or(());
+        let recoveries = self.membership.recoveries();
+        conn.call("/welcome", &recoveries, HANDSHAKE_TIMEOUT).await.unwrap_or(());
         tracing::debug!(node = %credentials.node, "reverse connection established");
         let ended = conn.closed().await;
         self.nodes.remove(&credentials, generation);
@@ -392,6 +393,9 @@ impl RpcServer {
                 }
                 None => self.handle_node(method, &body).await,
             };
+        }
+        if path == RECOVERED_PATH {
+            return self.membership.accept_recovery(role, &body).map(Bytes::from);
         }
         if path == RENEW_PATH {
             return renew::handle(self.authority(), role, key, &body).map(Bytes::from);

@@ -5,15 +5,17 @@
 //! restart. A server stores its peers here in case it loses its Raft data. Addresses that leave
 //! the list are kept as a last resort.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use serde::{Deserialize, Serialize};
 use stead_sys::fs::write_atomic;
 use tokio::sync::watch;
 
 use super::unreachable_since::UnreachableSince;
+use crate::membership::recovery_notice::RecoveryNotice;
 
 /// Maximum number of advertised addresses, and of former ones. Far above any real cluster size.
 const MAX_SERVERS: usize = 64;
@@ -27,7 +29,10 @@ pub struct ServerAddresses {
     former: watch::Sender<Vec<String>>,
     /// Whether the servers enforce ACLs.
     have_acl: Arc<AtomicBool>,
-    file: Option<Arc<Path>>,
+    /// The known forced recoveries, by survivor.
+    recoveries: watch::Sender<BTreeMap<u64, RecoveryNotice>>,
+    /// Locked during a write, because concurrent writes would share a temporary file.
+    file: Option<Arc<Mutex<PathBuf>>>,
     pub(crate) outage: UnreachableSince,
 }
 
@@ -43,6 +48,8 @@ struct StoredServerList {
     former: Vec<String>,
     #[serde(default)]
     have_acl: bool,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    recoveries: BTreeMap<u64, RecoveryNotice>,
 }
 
 impl ServerAddresses {
@@ -70,7 +77,8 @@ impl ServerAddresses {
             advertised,
             former: watch::channel(former).0,
             have_acl,
-            file: file.map(Into::into),
+            recoveries: watch::Sender::new(stored.recoveries),
+            file: file.map(|file| Arc::new(Mutex::new(file))),
             outage: UnreachableSince::default(),
         }
     }
@@ -141,17 +149,31 @@ impl ServerAddresses {
         }
     }
 
+    pub(crate) fn recoveries(&self) -> watch::Receiver<BTreeMap<u64, RecoveryNotice>> {
+        self.recoveries.subscribe()
+    }
+
+    pub(crate) fn add_recovery(&self, notice: RecoveryNotice) {
+        if self
+            .recoveries
+            .send_if_modified(|all| all.entry(notice.survivor).or_default().merge(notice))
+        {
+            self.persist();
+        }
+    }
+
     fn persist(&self) {
-        let Some(file) = &self.file else { return };
+        let Some(file) = self.file.as_deref().map(crate::lock) else { return };
         let (configured, advertised) = (self.configured.to_vec(), self.advertised());
         let stored = StoredServerList {
             configured,
             advertised,
             former: self.former(),
             have_acl: self.have_acl(),
+            recoveries: self.recoveries.borrow().clone(),
         };
         let text = serde_json::to_vec(&stored).unwrap_or_default();
-        if let Err(error) = write_atomic(file, &text, 0o600) {
+        if let Err(error) = write_atomic(&file, &text, 0o600) {
             tracing::warn!(file = %file.display(), %error, "failed to store the server addresses");
         }
     }

@@ -5,6 +5,7 @@ pub(super) mod clocks;
 pub(super) mod deliver;
 mod disks;
 pub(super) mod journal;
+mod recovery;
 mod scan;
 
 use std::sync::Arc;
@@ -44,6 +45,7 @@ async fn run(cx: &Alerts, store: &Store, config: &Config, changes: &WatchGuard) 
                 scan::certificates(cx, store),
                 disks::watch(cx, store),
                 clocks::watch(cx, store),
+                recovery::watch(cx, store),
                 cx.journal.keep_saved(store),
             );
         }
