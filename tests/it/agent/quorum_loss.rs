@@ -9,7 +9,7 @@ use stead_testkit::lab::{Agent, Lan, eventually};
 use super::alerts::{URL, await_alert, receiver_on};
 use super::cluster::three;
 use super::forwarding::assert_response_contains;
-use super::resize::votes;
+use super::resize::{JOINS, votes};
 use crate::STEAD;
 
 /// Waits until the command fails within a second, and returns its stderr.
@@ -202,4 +202,21 @@ fn client_fences_old_servers_while_the_survivor_is_down() {
     await_alert(&receivers, &subject, "firing");
     others[0].kill();
     await_alert(&receivers, &subject, "resolved");
+}
+
+#[test]
+fn moved_server_that_lost_its_state_does_not_wait_for_the_old_host() {
+    let Some(lan) = Lan::new(STEAD) else { return };
+    let (mut old, mut new) = (lan.server(), lan.agent("server", JOINS));
+    new.spawn();
+    let shrink = ["operator", "shrink", "-to", "1", "-keep", new.name()];
+    eventually("the new server is the voter", || old.cli(&shrink).status.success().then_some(()));
+    old.kill();
+    let remove = ["operator", "raft", "remove-peer", "-peer-address", "10.88.0.1:4647"];
+    eventually("the old server is removed", || new.cli(&remove).status.success().then_some(()));
+    new.terminate();
+    std::fs::remove_dir_all(new.dir().join("data/server")).unwrap();
+    new.spawn();
+    let write = ["var", "put", "-force", "a", "k=v"];
+    eventually("the server leads", || new.cli(&write).status.success().then_some(()));
 }

@@ -28,6 +28,9 @@ const FAST_DISCOVERY_ROUNDS: u32 = 80;
 const SLOW_DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);
 /// A rejection that persists this long is treated as final.
 const REJECTION_GRACE: Duration = Duration::from_secs(10);
+/// Time that removed peers have to respond before a single server that lost its state bootstraps.
+const FORMER_PEER_GRACE: Duration = Duration::from_secs(10);
+
 /// Interval at which a server without a leader queries its peers for the reason.
 const LEADERLESS_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -118,9 +121,11 @@ impl Bootstrapper {
     /// reason for waiting.
     async fn discover(&self) {
         let (mut logged, mut rounds, mut rejected_since) = (String::new(), 0, None);
+        let started = clock::monotonic();
         while !self.local.is_known() {
             rounds += 1;
-            let Err((reason, failures)) = self.discovery_round().await else { continue };
+            let is_overdue = started.elapsed() > FORMER_PEER_GRACE;
+            let Err((reason, failures)) = self.discovery_round(is_overdue).await else { continue };
             // A server that moved may be rejected as a clone until its old process stops
             // responding.
             let rejection = rejection(&failures);
@@ -146,7 +151,7 @@ impl Bootstrapper {
     }
 
     /// Runs one discovery round. On failure, returns the reason for waiting and the failed calls.
-    async fn discovery_round(&self) -> Result<(), (String, Vec<RpcError>)> {
+    async fn discovery_round(&self, is_overdue: bool) -> Result<(), (String, Vec<RpcError>)> {
         if self.local.raft.leadership().borrow().is_leader() {
             let updated = self
                 .local
@@ -169,13 +174,43 @@ impl Bootstrapper {
             );
             return Err((text, failures));
         }
-        let decision = self.local.discovered().decide(&hellos);
+        let is_unanswered = failures.iter().all(|error| error.kind == ErrorKind::Unavailable);
+        let decision = if is_overdue && is_unanswered && self.was_alone().await {
+            tracing::warn!(
+                "bootstrapping an empty cluster: this server was the only one, and its join \
+                 addresses belong to removed servers that do not respond"
+            );
+            BootstrapDecision::Bootstrap([(self.local.raft.id(), self.local.member.clone())].into())
+        } else {
+            self.local.discovered().decide(&hellos)
+        };
         match decision {
             BootstrapDecision::Wait(reason) => Err((reason, failures)),
             BootstrapDecision::Bootstrap(members) => {
                 self.bootstrap(members).await.map_err(|error| (error.reason, failures))
             }
         }
+    }
+
+    /// Returns whether this server was the only member when it lost its state, has met no server
+    /// since, and is configured to join only servers that had left. That is normal after a move.
+    async fn was_alone(&self) -> bool {
+        let (own, stored) = (self.local.hello(), &self.peer_addresses);
+        let had_shrunk = stored.advertised().is_empty() && !stored.former().is_empty();
+        if own.state != BootstrapState::Joining || own.known.len() > 1 || !had_shrunk {
+            return false;
+        }
+        let is_obsolete = |it: &str| it == self.local.member.address || stored.has_known(it);
+        let seeds = lock(&self.seeds).clone();
+        for seed in seeds {
+            let found = tokio::net::lookup_host(seed.as_str()).await;
+            if !is_obsolete(&seed)
+                && !found.is_ok_and(|mut all| all.any(|it| is_obsolete(&it.to_string())))
+            {
+                return false;
+            }
+        }
+        true
     }
 
     /// Shares the key-encryption key with all peers, then bootstraps the cluster.
