@@ -200,7 +200,11 @@ impl Context {
         known: Option<&str>,
     ) -> Feed<T> {
         let query = Query { known: known.map(str::to_owned) };
-        follow(path, || self.call_leader(path, &query, QUERY_TIMEOUT), || {}).await
+        let call = || async {
+            self.node()?.following().await;
+            self.call_leader(path, &query, QUERY_TIMEOUT).await
+        };
+        follow(path, call, || {}).await
     }
 }
 

@@ -107,6 +107,8 @@ pub struct ClientContext {
     pub(crate) crashes: Crashes,
     /// Connection to the servers.
     pub upstream: Arc<dyn Upstream>,
+    /// The same connection, with its decision on the servers' state.
+    pub(crate) affiliation: Arc<crate::affiliation::Affiliation>,
     /// Current description of the node.
     pub node: watch::Receiver<Arc<Node>>,
     /// Updates `node`, which triggers a new registration.

@@ -2,27 +2,33 @@
 
 use std::sync::Arc;
 
-use stead_sys::error;
+use stead_sys::error::{self, ErrorKind};
 use stead_sys::tasks::CancellationToken;
 use tokio::sync::watch;
 
 use super::context::{self, ClientContext};
 use super::pacing::Pacer;
-use super::upstream::{self, DesiredAllocs, Upstream};
+use super::run::AllocHandles;
+use super::upstream::{self, DesiredAllocs};
 
 /// Follows the node's assigned allocations with a blocking query.
 pub(crate) async fn watch_desired(
     client: Arc<ClientContext>,
-    upstream: Arc<dyn Upstream>,
+    allocs: watch::Receiver<AllocHandles>,
     mut registered: watch::Receiver<u64>,
     desired: watch::Sender<Option<Arc<DesiredAllocs>>>,
     stop: CancellationToken,
 ) {
     let node = client.node.borrow().id.clone();
+    let probe = async {
+        client.affiliation.probe(&node).await;
+        std::future::pending::<()>().await;
+    };
     tokio::select! {
         biased;
         () = stop.cancelled() => return,
         _ = registered.wait_for(|times| *times > 0) => {}
+        () = probe => {}
     }
     let (mut index, mut failures, mut epoch) = (0, 0, 0);
     let mut pacer = Pacer::default();
@@ -36,7 +42,7 @@ pub(crate) async fn watch_desired(
                 continue;
             }
             // Cancel safe: the query is read-only.
-            response = upstream.desired(&node, index) => response,
+            response = client.upstream.desired(&node, index) => response,
         };
         let pause = match response {
             Ok(response) => {
@@ -45,12 +51,18 @@ pub(crate) async fn watch_desired(
                 // A response from a lagging server must not replace a newer one.
                 if response.index >= index {
                     index = response.index;
+                    let has_tasks = allocs.borrow().values().any(|it| !it.snapshot.borrow().ended);
+                    client.affiliation.observe(&response, has_tasks).await;
                     desired.send_replace(Some(Arc::new(DesiredAllocs { epoch, ..response })));
                 }
                 pause
             }
             Err(error) => {
                 tracing::debug!(error = %error::chain(&error), "failed to fetch assigned allocations");
+                if error.kind == ErrorKind::NotFound {
+                    client.affiliation.hold();
+                    (index, epoch) = (0, epoch + 1);
+                }
                 failures += 1;
                 upstream::retry_after(failures)
             }

@@ -82,6 +82,17 @@ pub(crate) struct Snapshot {
     pub(crate) members: Arc<Vec<Peer>>,
 }
 
+impl Snapshot {
+    /// Returns the previous agent's snapshot, unless a reboot has ended the tasks that it lists.
+    pub(crate) fn load(state_dir: &Path) -> Option<Self> {
+        let file = File::open(state_dir.join(FILE)).ok()?;
+        let age_secs =
+            (clock::unix_nanos() / 1_000_000_000).abs_diff(file.metadata().ok()?.mtime());
+        let snapshot = serde_json::from_reader(io::BufReader::new(file)).ok();
+        snapshot.filter(|_| age_secs < clock::boot_time().as_secs())
+    }
+}
+
 impl ServiceLookup for Snapshot {
     fn namespace(&self, client: IpAddr) -> String {
         self.namespaces.get(&client).map_or("default", String::as_str).to_owned()

@@ -27,6 +27,7 @@
 //! servers only through [`Upstream`]. The agent creates the client, and the HTTP API calls it
 //! through [`ClientEndpoint`].
 
+mod affiliation;
 pub mod alloc;
 pub mod artifact;
 pub mod bridge_subnet;
@@ -241,6 +242,7 @@ impl ClientHandle {
         if tokio::time::timeout(limit.saturating_add(REMOVE_TIMEOUT), gone).await.is_err() {
             tracing::warn!("client: timed out waiting for allocations to be removed");
         }
+        self.client.affiliation.leave();
         self.stop(false).await;
     }
 
@@ -319,8 +321,10 @@ impl ClientEndpoint {
     ) -> Result<(Self, ClientHandle), StartError> {
         let InitializedClient { config, deps, identity, meta, journal, node, ingress } = prepared;
         let ((journal, writer, recovered), meta) = (journal, Arc::new(Mutex::new(meta)));
+        let affiliation = affiliation::Affiliation::load(upstream, &config.state_dir, &recovered);
+        let upstream = Arc::clone(&affiliation) as Arc<dyn Upstream>;
         let consul = consul::Consul::new(&config, &upstream, &identity.id);
-        let dns = Resolver::start(&config, &upstream, &identity, &consul).await;
+        let dns = Resolver::start(&config, &affiliation, &identity, &consul).await;
         let (networks, plans) = networks(&config, &identity, &node, &recovered, dns.as_ref(), stop);
         let ((node_out, node), tasks) = (watch::channel(node.into()), TaskSet::new("client", stop));
         let (sockets, task_sockets) = mpsc::channel(TASK_SOCKET_QUEUE_LEN);
@@ -353,6 +357,7 @@ impl ClientEndpoint {
             journal,
             crashes: crash::Crashes::open(&config.state_dir),
             upstream: Arc::clone(&upstream),
+            affiliation,
             node,
             node_out: node_out.clone(),
             contact: Arc::new(LastContact::open(config.state_dir.join("contact"))),
@@ -370,7 +375,7 @@ impl ClientEndpoint {
             return Err(StartError::Network(error));
         }
         let (allocs, accepts_allocs) = supervisor.share();
-        let registered = spawn_server_sync(&client, &config, desired_out, &tasks).await;
+        let registered = spawn_server_sync(&client, &config, desired_out, &allocs, &tasks).await;
         tasks.spawn("status", Arc::clone(&updates).run(identity.id, upstream, tasks.stop_token()));
         tasks.spawn("supervisor", supervisor.run(tasks.stop_token()));
         spawn_maintenance(&client, allocs.clone(), config.image_delay, &tasks);
@@ -496,18 +501,19 @@ fn spawn_maintenance(
 async fn spawn_server_sync(
     client: &Arc<ClientContext>,
     config: &ClientConfig,
-    desired: watch::Sender<Option<Arc<DesiredAllocs>>>,
+    desired: DesiredSender,
+    allocs: &watch::Receiver<AllocHandles>,
     tasks: &TaskSet,
 ) -> watch::Receiver<u64> {
     let host_monitor = HostMonitor::new(config, client.node_out.clone());
     let (registered_out, registered) = watch::channel(0);
     volume::host::start(client, registered.clone(), tasks).await;
-    let (stop, upstream) = (|| tasks.stop_token(), Arc::clone(&client.upstream));
+    let (stop, allocs) = (|| tasks.stop_token(), allocs.clone());
     let seen = desired.subscribe();
     let register = run::register(Arc::clone(client), host_monitor, seen, registered_out, stop());
     tasks.spawn("register", register);
     let watching =
-        desired::watch_desired(Arc::clone(client), upstream, registered.clone(), desired, stop());
+        desired::watch_desired(Arc::clone(client), allocs, registered.clone(), desired, stop());
     tasks.spawn("alloc watch", watching);
     server_calls::spawn(client, registered.clone(), tasks);
     registered

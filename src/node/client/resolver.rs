@@ -14,6 +14,7 @@ use stead_network::types::Protocol;
 use stead_network::{dns, etc_files, port_owner};
 use stead_sys::tasks::{CancellationToken, TaskSet};
 
+use super::affiliation::Affiliation;
 use super::alloc::host_resolv_conf::Rank;
 use super::config::ClientConfig;
 use super::consul::Consul;
@@ -53,6 +54,9 @@ pub(crate) struct Resolver {
 struct Backend {
     cache: QueryCache<Servers>,
     consul: QueryCache<Consul>,
+    affiliation: Arc<Affiliation>,
+    /// See [`Self::inherited`]. Never held across an await.
+    inherited: Mutex<Option<Arc<Snapshot>>>,
     host: HostDns,
     /// Namespace of each allocation address, overwritten when an address is reused. Never held
     /// across an await.
@@ -70,7 +74,7 @@ impl Resolver {
     /// `None`. Tasks then use the host's resolvers.
     pub(crate) async fn start(
         client: &ClientConfig,
-        upstream: &Arc<dyn Upstream>,
+        affiliation: &Arc<Affiliation>,
         identity: &Identity,
         consul: &Consul,
     ) -> Option<Self> {
@@ -91,10 +95,13 @@ impl Resolver {
         // Uses its own stop token: DNS must keep working until task queries are redirected, which
         // happens last in a shutdown.
         let tasks = TaskSet::new("dns", &CancellationToken::new());
-        let servers = Servers { upstream: Arc::clone(upstream), node: identity.id.clone() };
+        let upstream = Arc::clone(affiliation) as Arc<dyn Upstream>;
+        let servers = Servers { upstream, node: identity.id.clone() };
         let inner = Arc::new(Backend {
             cache: QueryCache::new(servers, tasks.clone()),
             consul: QueryCache::new(consul.clone(), tasks.clone()),
+            affiliation: Arc::clone(affiliation),
+            inherited: Mutex::new(Snapshot::load(&client.state_dir).map(Arc::new)),
             host: HostDns::new(identity.seed()),
             namespaces: Mutex::default(),
             aliases: Mutex::default(),
@@ -231,7 +238,10 @@ impl Resolver {
             services,
             aliases,
             members,
-            consul: CatalogSnapshot::take(&self.inner.consul).await,
+            consul: match self.inner.inherited() {
+                Some(inherited) => inherited.consul.clone(),
+                None => CatalogSnapshot::take(&self.inner.consul).await,
+            },
         })
     }
 
@@ -244,8 +254,18 @@ impl Resolver {
 }
 
 impl Backend {
+    /// Returns the names that the previous agent left, until the node follows its servers.
+    fn inherited(&self) -> Option<Arc<Snapshot>> {
+        let mut inherited = self.inherited.lock().unwrap_or_else(PoisonError::into_inner);
+        inherited.take_if(|_| self.affiliation.is_following());
+        inherited.clone()
+    }
+
     /// Returns `namespace` with its services, or `None` if the servers do not respond in time.
     async fn services(&self, namespace: String) -> Option<(String, Services)> {
+        if let Some(inherited) = self.inherited() {
+            return inherited.services.get(&namespace).map(|all| (namespace, all.clone()));
+        }
         let all = self.cache.get(WatchQuery::Services { namespace: namespace.clone() });
         let all = tokio::time::timeout(SNAPSHOT_TIMEOUT, all).await.ok()??;
         let WatchResult::Services(all) = &*all else { return None };
@@ -271,9 +291,13 @@ impl ServiceLookup for Backend {
     }
 
     fn consul(&self, request: Request) -> BoxFuture<'_, CatalogResult> {
-        Box::pin(
-            async move { self.consul.get(request).await.unwrap_or(Err(CatalogMiss::Unavailable)) },
-        )
+        Box::pin(async move {
+            if let Some(inherited) = self.inherited().filter(|_| !self.consul.source().is_remote())
+            {
+                return inherited.consul.get(&request);
+            }
+            self.consul.get(request).await.unwrap_or(Err(CatalogMiss::Unavailable))
+        })
     }
 
     fn peers(&self) -> Arc<Vec<Peer>> {
@@ -293,6 +317,9 @@ impl ServiceLookup for Backend {
         namespace: String,
     ) -> BoxFuture<'_, Option<Vec<Instance>>> {
         Box::pin(async move {
+            if let Some(inherited) = self.inherited() {
+                return inherited.instances(service, namespace).await;
+            }
             let all = WatchQuery::Services { namespace: namespace.clone() };
             let all = self.cache.get(all).await?;
             let WatchResult::Services(all) = &*all else { return None };

@@ -284,7 +284,7 @@ pub enum WatchResult {
 pub struct DesiredAllocs {
     /// State index of this result. Pass it as `after` in the next call.
     pub index: Index,
-    /// Cluster ID. Empty until the cluster has one.
+    /// Cluster ID. Empty until the cluster has had a job, or a snapshot is restored.
     pub cluster: String,
     /// All allocations of the node that the servers know.
     pub allocs: Vec<Arc<Allocation>>,

@@ -12,7 +12,7 @@ use stead_model::{
     AllocId, Allocation, ClientStatus, EvalTrigger, Evaluation, Index, JobKey, JobType, NodeId,
 };
 use stead_state::watch::Topic;
-use stead_state::{Operation, State};
+use stead_state::{Operation, State, Table};
 
 use super::jobs::JobChanged;
 use super::new_eval;
@@ -37,7 +37,7 @@ pub struct AllocCursor {
 pub struct NodeAllocs {
     /// Index of the state that was read.
     pub index: Index,
-    /// The cluster ID, or empty if none is set yet.
+    /// The cluster ID. Empty until the cluster has had a job, or a snapshot is restored.
     pub cluster: String,
     /// Every allocation of the node, each with its job.
     pub allocs: Vec<Arc<Allocation>>,
@@ -112,19 +112,22 @@ impl Server {
         after: Index,
         seen: AllocCursor,
     ) -> NodeAllocs {
+        let was_used = is_used(&self.state());
         let newest = |state: &State| {
             let indexes = state.allocs_by_node(node).map(|alloc| alloc.alloc_modify_index);
             let (count, newest) =
                 indexes.fold((0, 0), |(count, max), index| (count + 1, index.max(max)));
             let now = AllocCursor { count, newest, term };
+            let is_changed = now != seen || is_used(state) != was_used;
             // Index 0 means unchanged: it never satisfies a blocking query.
-            (if after == 0 || now != seen { state.index().max(1) } else { 0 }, now)
+            (if after == 0 || is_changed { state.index().max(1) } else { 0 }, now)
         };
-        let topics = [Topic::AllocsOfNode(node.clone())];
+        let mut topics = vec![Topic::AllocsOfNode(node.clone())];
+        topics.extend((!was_used).then_some(Topic::Table(Table::Jobs)));
         let (state, _, seen) = self.watch().block(&topics, after, MAX_BLOCKING_TIME, newest).await;
         NodeAllocs {
             index: state.index().max(1),
-            cluster: state.cluster_id().unwrap_or_default().to_owned(),
+            cluster: state.cluster_id().filter(|_| is_used(&state)).unwrap_or_default().to_owned(),
             allocs: state.allocs_by_node(node).cloned().collect(),
             seen,
             term,
@@ -139,6 +142,11 @@ impl Server {
         let intent = Operation::UpdateAllocsFromClient { allocs, evals };
         self.propose(intent).await.map(|proposed| proposed.index)
     }
+}
+
+/// Whether the cluster has had a job or a restore. Until then, nodes keep their former cluster's state.
+fn is_used(state: &State) -> bool {
+    state.table_index(Table::Jobs) > 0 || state.jobs().next().is_some()
 }
 
 /// Creates one evaluation for each job that the updates affect.

@@ -54,7 +54,7 @@ impl Source for Consul {
 }
 
 /// The results that the interim DNS server serves.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct CatalogSnapshot(Vec<(Request, Response)>);
 
 impl CatalogSnapshot {

@@ -33,6 +33,7 @@ async fn read(
 ) -> Feed {
     let id = &node.node().id.clone();
     let call = || async move {
+        node.following().await;
         let Some(server) = leader else {
             return ingress.call_rpc(rpc::FEED, query, QUERY_TIMEOUT).await;
         };
