@@ -6,10 +6,11 @@
 
 use std::net::Ipv4Addr;
 
-use stead_client::bridge_subnet::{ACTIVE, ASSIGNED, Assignment, FIXED};
+use stead_client::bridge_subnet::{ACTIVE, ASSIGNED, Assignment, FIXED, OCCUPIED};
 use stead_model::Node;
 use stead_network::ipam::Subnet4;
 use stead_server::{NodeLease, Server, ServerError};
+use stead_state::Table;
 use tokio::sync::Mutex;
 
 /// First subnet and length of each run of /20 subnets, in the order of assignment. The gap after
@@ -33,8 +34,13 @@ pub async fn register(
     super::takeover::admit(known.as_deref(), &mut node).map_err(ServerError::Invalid)?;
     let decide = |node: &Node| {
         let state = server.state();
-        let nodes: Vec<&Node> = state.nodes().map(|one| &**one).collect();
+        let mut nodes: Vec<&Node> = state.nodes().map(|one| &**one).collect();
         let stored = state.node(&node.id).and_then(|stored| attribute(stored, ASSIGNED));
+        // Each node registers again at the cluster's first job and at the restore of another
+        // cluster's snapshot, so the displaced one moves before it has tasks.
+        if state.table_index(Table::Jobs) == 0 || stored == attribute(node, ASSIGNED) {
+            nodes.retain(|other| !displaces(node, other));
+        }
         (assign(node, &nodes), stored)
     };
     if attribute(&node, ASSIGNED).is_none() {
@@ -50,6 +56,14 @@ pub async fn register(
         node.attributes.insert(ASSIGNED.to_owned(), subnet.to_string());
     }
     Ok((server.register_node(node).await?, assignment))
+}
+
+/// Whether both have reserved the same subnet, and only `other` can still change it.
+fn displaces(node: &Node, other: &Node) -> bool {
+    node.id != other.id
+        && node.attributes.contains_key(OCCUPIED)
+        && node.attributes.get(ASSIGNED) == other.attributes.get(ASSIGNED)
+        && [OCCUPIED, FIXED].iter().all(|name| !other.attributes.contains_key(*name))
 }
 
 fn attribute(node: &Node, name: &str) -> Option<Subnet4> {

@@ -31,6 +31,9 @@ pub const DOCKER_GATEWAY: &str = "driver.docker.bridge_ip";
 pub const ASSIGNED: &str = "unique.stead.bridge.assigned_subnet";
 /// Node attribute that is present if the servers must not assign another subnet.
 pub const FIXED: &str = "unique.stead.bridge.fixed";
+/// Node attribute that is present if the agent started with a bridge in the assigned subnet.
+#[doc(hidden)]
+pub const OCCUPIED: &str = "unique.stead.bridge.occupied";
 
 /// Name of the file with the assigned subnet, in the state directory.
 const FILE: &str = "bridge-subnet";
@@ -53,7 +56,7 @@ pub(crate) fn restore(
     let Some(network) = &mut config.network else { return BTreeMap::new() };
     let configured = network.settings.subnet_v4;
     let is_configured = config.has_configured_subnet || configured != Subnet4::DEFAULT;
-    let mut assigned = configured;
+    let (mut assigned, mut attributes) = (configured, BTreeMap::new());
     if !is_configured {
         let stored = std::fs::read_to_string(config.state_dir.join(FILE)).unwrap_or_default();
         assigned = stored.trim().parse().unwrap_or(configured);
@@ -61,8 +64,10 @@ pub(crate) fn restore(
         let rows = recovered.allocs.values().map(|(row, _)| row);
         let in_use = rows.filter(|row| !row.ended && !row.doomed).find_map(subnet_of);
         network.settings.subnet_v4 = in_use.filter(|_| network.is_left()).unwrap_or(assigned);
+        if network.is_left() && network.settings.subnet_v4 == assigned {
+            attributes.insert(OCCUPIED.to_owned(), "true".to_owned());
+        }
     }
-    let mut attributes = BTreeMap::new();
     describe(&mut attributes, network.settings.subnet_v4, assigned);
     if is_configured || !config.safe_defaults {
         attributes.insert(FIXED.to_owned(), "true".to_owned());
@@ -93,6 +98,15 @@ pub(crate) async fn register(
         adopt(client, assignment).await;
     }
     Ok(lease)
+}
+
+/// Checks the subnet before the first allocation of a new state starts. A node that has joined or
+/// was restored with it may have running tasks in the subnet.
+pub(crate) async fn renew(client: &ClientContext) {
+    let node = Arc::clone(&client.node.borrow());
+    let is_sent = register(client, Arc::clone(&node)).await.is_ok();
+    // The registration may have overwritten a newer one.
+    client.node_out.send_if_modified(|newest| !is_sent || !Arc::ptr_eq(newest, &node));
 }
 
 async fn adopt(client: &ClientContext, assignment: Assignment) {

@@ -6,6 +6,7 @@ use stead_sys::error::{self, ErrorKind};
 use stead_sys::tasks::CancellationToken;
 use tokio::sync::watch;
 
+use super::bridge_subnet;
 use super::context::{self, ClientContext};
 use super::pacing::Pacer;
 use super::run::AllocHandles;
@@ -51,8 +52,9 @@ pub(crate) async fn watch_desired(
                 // A response from a lagging server must not replace a newer one.
                 if response.index >= index {
                     index = response.index;
-                    let has_tasks = allocs.borrow().values().any(|it| !it.snapshot.borrow().ended);
-                    client.affiliation.observe(&response, has_tasks).await;
+                    let last = desired.borrow().clone();
+                    stop.run_until_cancelled(prepare(&client, &allocs, last.as_deref(), &response))
+                        .await;
                     desired.send_replace(Some(Arc::new(DesiredAllocs { epoch, ..response })));
                 }
                 pause
@@ -71,4 +73,18 @@ pub(crate) async fn watch_desired(
             return;
         }
     }
+}
+
+/// Adapts the node to the cluster that sent `next`, before its allocations start.
+async fn prepare(
+    client: &ClientContext,
+    allocs: &watch::Receiver<AllocHandles>,
+    last: Option<&DesiredAllocs>,
+    next: &DesiredAllocs,
+) {
+    if last.is_some_and(|last| last.cluster != next.cluster) {
+        Box::pin(bridge_subnet::renew(client)).await;
+    }
+    let has_tasks = allocs.borrow().values().any(|it| !it.snapshot.borrow().ended);
+    client.affiliation.observe(next, has_tasks).await;
 }

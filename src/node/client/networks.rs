@@ -29,8 +29,10 @@ pub struct LazyNetwork {
     /// Current addresses of the node. Never held across an await.
     hosts: Arc<Mutex<Vec<Vec<IpAddr>>>>,
     inner: Arc<OnceCell<Network>>,
-    /// The bridge's subnet, which is settled when the network opens at the latest.
+    /// The bridge's subnet, which is settled when the network opens.
     subnet: Arc<OnceLock<Subnet4>>,
+    /// The subnet that the servers have assigned last.
+    assigned: watch::Sender<Option<Subnet4>>,
     /// Whether recovery has finished. All users wait for it, so no allocation fails because of a
     /// failed recovery. In that case the agent exits.
     recovered: Arc<watch::Sender<bool>>,
@@ -64,6 +66,7 @@ impl LazyNetwork {
             recovered,
             exposure,
             peers,
+            assigned: watch::channel(None).0,
             members: Arc::default(),
             host_tasks: Arc::default(),
             is_open: watch::channel(false).0,
@@ -85,8 +88,8 @@ impl LazyNetwork {
     /// See [`endpoint::conflict::predict`]. Neither opens the network nor settles its subnet.
     pub(crate) async fn conflict(&self, planned: Planned) -> std::io::Result<Option<String>> {
         let Some(mut config) = self.config.clone() else { return Ok(None) };
-        if let Some(subnet) = self.subnet.get() {
-            config.settings.subnet_v4 = *subnet;
+        if let Some(subnet) = self.subnet.get().copied().or_else(|| *self.assigned.borrow()) {
+            config.settings.subnet_v4 = subnet;
         }
         blocking(move || endpoint::conflict::predict(&config, planned)).await
     }
@@ -160,7 +163,8 @@ impl LazyNetwork {
     /// Gives the bridge `subnet`, unless its subnet is already settled. Returns whether it has it.
     pub async fn use_subnet(&self, subnet: Subnet4) -> bool {
         self.recovered().await;
-        *self.subnet.get_or_init(|| subnet) == subnet
+        self.assigned.send_replace(Some(subnet));
+        self.subnet.get().is_none_or(|settled| *settled == subnet)
     }
 
     /// Returns the bridge's IPv6 subnet.
@@ -176,7 +180,10 @@ impl LazyNetwork {
     /// Returns `config` with the subnet that the bridge keeps from now on.
     fn settle(&self, config: &NetworkConfig) -> NetworkConfig {
         let mut config = config.clone();
-        config.settings.subnet_v4 = *self.subnet.get_or_init(|| config.settings.subnet_v4);
+        // The borrow keeps `use_subnet` waiting.
+        let assigned = self.assigned.borrow();
+        config.settings.subnet_v4 =
+            *self.subnet.get_or_init(|| assigned.unwrap_or(config.settings.subnet_v4));
         config
     }
 

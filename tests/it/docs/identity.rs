@@ -224,6 +224,69 @@ fn a_server_moves_with_a_snapshot_and_its_volume_follows() {
     lab.sh("server1", &format!("{IS_IDLE}; [ -e /var/lib/stead/kept-1/server/raft.db ]"));
 }
 
+/// A site whose page lists the variables of its job.
+const SITE: &str = r#"job "site" {
+  update { min_healthy_time = "1s" }
+  group "g" {
+    network {
+      mode = "bridge"
+      port "http" { to = 8080 }
+    }
+    service {
+      name     = "site"
+      provider = "nomad"
+      port     = "http"
+      tags     = ["traefik.enable=true", "traefik.http.routers.site.rule=Host(`site.test`)"]
+    }
+    task "t" {
+      driver      = "docker"
+      kill_signal = "SIGKILL"
+      template {
+        destination = "local/index.html"
+        data        = "{{ range nomadVarList }}{{ .Path }}{{ end }}"
+      }
+      config {
+        image      = "web:1"
+        entrypoint = ["/bin/busybox", "httpd", "-f", "-p", "8080", "-h", "/local"]
+      }
+    }
+  }
+}"#;
+
+#[test]
+fn a_site_keeps_its_route_names_and_subnet_until_its_snapshot_is_restored() {
+    let Some(lab) = cluster(&[("server9", 9)]) else { return };
+    load_image(&lab, "server1", "server1");
+    fs::write(lab.home().join("site.hcl"), SITE).unwrap();
+    lab.sh("server1", "stead var put nomad/jobs/site k=v; stead job run site.hcl");
+    let page = "curl -fskL -m 5 --connect-to ::10.0.0.1: http://site.test | grep nomad/jobs/site";
+    let name = "nsenter -n -t $(pgrep -ox busybox) busybox nslookup -type=a \
+        site.default.service.stead 172.26.64.1";
+    lab.wait_for("server9", page);
+    lab.wait_for("server1", name);
+    let task = lab.sh("server1", "pgrep -ox busybox");
+    lab.follow("guides/disaster-recovery", "Save a snapshot");
+    lab.sh("server9", &format!("{SETUP}; TOKEN=$(stead operator join-token -listen 10.0.0.9)"));
+    let join = format!("systemctl stop stead; {}", JOIN.replace("10.0.0.1", "10.0.0.9"));
+    for (count, start) in [(1, join.as_str()), (2, "systemctl restart stead")] {
+        lab.sh("server1", start);
+        let holds = "grep -c 'keeps its last routes' /run/lab/host/agent.log";
+        lab.wait_for("server1", &format!("[ $({holds}) -ge {count} ]"));
+        lab.wait_for("server1", "[ ! -e /var/lib/stead/client/dns-standby.json ]");
+        lab.sh("server9", page);
+        lab.sh("server1", name);
+    }
+
+    lab.sh("server9", "stead operator snapshot restore -passphrase-file passphrase backup.snap");
+    lab.wait_for("server9", "stead node status -self -verbose | grep 'gateway.*172.26.96.1'");
+    lab.sh("server1", "[ ! -e /var/lib/stead/client/bridge-subnet ]");
+    lab.sh("server9", page);
+    lab.wait_for("server9", &page.replace("10.0.0.1", "10.0.0.9"));
+    assert_eq!(lab.sh("server1", "pgrep -ox busybox"), task);
+    lab.sh("server9", "stead var put nomad/jobs/site/g k=v");
+    lab.wait_for("server9", &format!("{page}/g"));
+}
+
 #[test]
 fn an_uninstalled_server_joins_after_the_restore_of_its_snapshot() {
     let Some(lab) = cluster(&[("server9", 9)]) else { return };
