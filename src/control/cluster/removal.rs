@@ -12,7 +12,7 @@ use stead_model::reason::NodeRemoved;
 use stead_model::{Node, NodeId};
 use stead_server::{CLIENT_KEY_ATTRIBUTE as KEY_ATTRIBUTE, Server, ServerError};
 use stead_state::State;
-use stead_state::records::Record;
+use stead_state::records::{REMOVED_NODES, Record};
 use stead_sys::error::ErrorKind;
 use x509_parser::parse_x509_certificate;
 
@@ -28,7 +28,7 @@ pub struct RemovedNode {
 }
 
 impl Record for RemovedNode {
-    const PREFIX: &'static str = "removed/nodes/";
+    const PREFIX: &'static str = REMOVED_NODES;
 }
 
 /// A revoked key, by its fingerprint.

@@ -11,6 +11,7 @@ use serde::Serialize;
 use stead_model::acl::MAINTENANCE_NAMESPACE;
 use stead_model::acl::user::SESSIONS_PREFIX;
 use stead_model::{Index, Manifest, StoredRow, Timestamp};
+use stead_state::records::{RECORD_TABLE, REMOVALS, REMOVED_NODES};
 use stead_state::restore::RestoreChunk;
 use stead_state::{Operation, RestoreStep, State, Table};
 use tokio::sync::{mpsc, oneshot};
@@ -116,6 +117,13 @@ impl Server {
         let index = restored?;
         self.drop_leases().await?;
         self.wait_until_leading(RESUME_TIMEOUT).await;
+        // A removal outlives the restore, so the snapshot's node could never register.
+        let state = self.state();
+        let mut removed: Vec<_> = state.nodes().map(|node| node.id.clone()).collect();
+        removed.retain(|id| state.row(RECORD_TABLE, &format!("{REMOVED_NODES}{id}")).is_some());
+        for id in removed {
+            self.purge_node(&id).await?;
+        }
         Ok(index)
     }
 
@@ -127,14 +135,15 @@ impl Server {
     ) -> Result<Index, ServerError> {
         let begin = RestoreStep::Begin { id: id.to_owned(), index: snapshot.index };
         self.propose(Operation::Restore(begin)).await?;
-        let mut number = 0;
+        let (state, mut number) = (self.state(), 0);
         while let Some(chunk) = rows.recv().await {
             number += 1;
             let own = |row: StoredRow| {
                 let found = snapshot.decrypted.binary_search_by_key(&row_key(&row), row_key);
                 found.map_or(row, |at| snapshot.decrypted[at].clone())
             };
-            let rows = chunk?.into_iter().filter(|row| !is_session(row)).map(own).collect();
+            let is_kept = |row: &StoredRow| !is_session(row) && !removes_member(row, &state);
+            let rows = chunk?.into_iter().filter(is_kept).map(own).collect();
             let part = RestoreChunk { id: id.to_owned(), number, rows };
             self.propose(Operation::Restore(RestoreStep::Rows(part))).await?;
         }
@@ -150,6 +159,14 @@ fn is_session(StoredRow(table, key, _): &StoredRow) -> bool {
         && key.split_once('/').is_some_and(|(namespace, path)| {
             namespace == MAINTENANCE_NAMESPACE && path.starts_with(SESSIONS_PREFIX)
         })
+}
+
+/// Returns whether a row records the removal of a node that has been readmitted since.
+fn removes_member(StoredRow(table, key, value): &StoredRow, current: &State) -> bool {
+    let is_named = |id: &str| key.ends_with(id) || value.get().contains(id);
+    table == Table::Salts.name()
+        && key.starts_with(REMOVALS)
+        && current.nodes().any(|node| is_named(node.id.as_str()))
 }
 
 /// Returns an upper bound on the number of changes between two times.

@@ -21,6 +21,13 @@ use super::watch::Topic;
 /// The table that holds the records.
 pub const RECORD_TABLE: RowTable = RowTable::Salts;
 
+/// Start of the keys of all records about removed nodes. Each has the node's ID in its key or value.
+#[doc(hidden)]
+pub const REMOVALS: &str = "removed/";
+/// Start of the keys that end with the ID of a removed node.
+#[doc(hidden)]
+pub const REMOVED_NODES: &str = "removed/nodes/";
+
 /// Changes whenever any record does.
 pub const RECORD_TOPIC: Topic = Topic::Table(Table::Salts);
 
