@@ -1,5 +1,5 @@
 //! Serves `/v1/node/:id/remove` and `/v1/nodes/data` on the leader. `stead_cluster::removal`
-//! enforces a removal.
+//! enforces a removal, and `/v1/client/refusal` reports it on the node.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use stead_server::Server;
 use stead_sys::error::ErrorKind;
 
 const ROUTES: &[Route<NodeRemoval>] = routes! { |it: NodeRemoval, r|
+    Get "client/refusal", Node(Read), Node => respond(&it.0.node()?.refusal().await);
     Get "nodes/data", Node(Read), Leader => respond(&it.0.server()?.node_data());
     Put "node/*/remove", Node(Write), Leader =>
         remove(it.0.server()?, r.id(), r.param("leave_volumes") == "true").await;

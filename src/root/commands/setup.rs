@@ -9,7 +9,7 @@ use stead_cli::output::{confirm, line, note};
 use stead_cli::setup::{Args, Request};
 
 use crate::agent;
-use crate::setup::former::Former;
+use crate::setup::former::{CLIENT_ONLY, Former};
 use crate::setup::plan::{self, Goal, InstalledState, Join, Step};
 use crate::setup::purge::{self, Volumes};
 use crate::setup::{git, install, join, package, ui_host, upgrade};
@@ -77,8 +77,11 @@ fn steps(
         user => plan::admin_user_step(user, current.as_deref()),
     });
     let ui = host.map_or(Ok(None), ui_host::step)?;
+    let is_server = matches!(goal, Goal::Installed(Some(Join { own_address: Some(_), .. })));
+    let is_overridden = is_server && installed.config.is_some() && Path::new(CLIENT_ONLY).exists();
+    let settings = [setting, ui, is_overridden.then_some(Step::Delete(CLIENT_ONLY))];
     let steps =
-        plan::steps_with_settings(installed, goal, setting.into_iter().chain(ui).collect())?;
+        plan::steps_with_settings(installed, goal, settings.into_iter().flatten().collect())?;
     let is_owner = matches!(goal, Goal::Installed(_)) || !steps.is_empty();
     Ok(if is_owner { [package::takeover_steps(installed), steps].concat() } else { steps })
 }
@@ -176,6 +179,10 @@ fn finish(request @ Request { args, .. }: Request<'_>, message: &str) -> Outcome
         require_root()?;
         stead_cli::setup::await_membership(&socket(), request.grow)?;
     }
+    if args.join.is_some() && (args.client || !args.server) && !args.dry_run {
+        require_root()?;
+        stead_cli::setup::await_node(&socket())?;
+    }
     let Some(host) = request.ui_host.filter(|_| !args.dry_run && args.join.is_none()) else {
         line(message);
         return Ok(0);
@@ -207,6 +214,7 @@ pub(super) fn run(request @ Request { args, .. }: Request<'_>) -> Outcome {
         );
     }
     if steps.is_empty() {
+        is_effective.then(|| join::check(&installed, &goal, &steps, true)).transpose()?;
         let state = if args.remove { "not installed" } else { "already installed and running" };
         return finish(request, &format!("stead is {state}"));
     }
@@ -235,7 +243,7 @@ pub(super) fn run(request @ Request { args, .. }: Request<'_>) -> Outcome {
         return Ok(0);
     }
     authorize(args)?;
-    join::check(&installed, &goal, &steps)?;
+    join::check(&installed, &goal, &steps, former.as_ref().is_none_or(Former::keeps_node))?;
     if !is_upgrade && (args.remove || steps.contains(&Step::Copy(plan::BINARY))) {
         stead_upgrade::files::commit()?;
     }

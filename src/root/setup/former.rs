@@ -34,7 +34,7 @@ const NODE_FILES: [&str; 7] = [
     machine::FILE,
 ];
 /// Overrides the `server` blocks that remain in the configuration of a client.
-const CLIENT_ONLY: &str = "/etc/stead/zz-client-only.hcl";
+pub(crate) const CLIENT_ONLY: &str = "/etc/stead/zz-client-only.hcl";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -72,6 +72,10 @@ impl Former {
         }
         let has_service = found.is_packaged || found.unit.is_some();
         Ok(Some(Self { kind, config, has_service, joins_as_server }))
+    }
+
+    pub(crate) fn keeps_node(&self) -> bool {
+        self.kind == Kind::Server
     }
 
     /// Returns the line of the plan.

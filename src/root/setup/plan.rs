@@ -78,15 +78,19 @@ impl Join {
         ]
     }
 
-    /// Whether `config` is an unedited join configuration for a different server address, and so
-    /// may be replaced. A server that has already joined never switches clusters.
-    fn is_retargeted(&self, config: &str, has_joined: bool) -> bool {
+    /// Whether `config` is an unedited join configuration for another address or with fewer roles,
+    /// and so may be replaced. A server that has already joined never switches clusters.
+    fn replaces(&self, config: &str, has_joined: bool) -> bool {
         let named =
             config.split_once("retry_join = [\"").and_then(|(_, rest)| rest.split_once('"'));
-        let before = named.map(|(server, _)| Self { server: server.to_owned(), ..self.clone() });
-        let is_other = before.filter(|before| before.server != self.server);
-        (self.own_address.is_none() || !has_joined)
-            && is_other.is_some_and(|before| same_settings(&before.config(), config))
+        let server = named.map_or("", |(server, _)| server);
+        let roles =
+            [(None, self.is_client), (self.own_address, false), (self.own_address, self.is_client)];
+        roles.into_iter().any(|(own_address, is_client)| {
+            let old = Self { server: server.to_owned(), own_address, is_client, ..self.clone() };
+            let may_change = own_address.is_none() || !has_joined || server == self.server;
+            may_change && old != *self && same_settings(&old.config(), config)
+        })
     }
 
     /// Returns the default configuration with the role blocks replaced for joining.
@@ -251,14 +255,15 @@ pub(crate) fn steps_with_settings(
     };
     let config = join.map_or(Cow::Borrowed(CONFIG_TEXT), |join| join.config().into());
     match (&found.config, join) {
-        (Some(other), Some(join)) if join.is_retargeted(other, found.has_joined) => {
+        (Some(other), Some(join)) if join.replaces(other, found.has_joined) => {
             steps.extend(join.write_steps(config));
         }
         (Some(other), Some(join)) if !same_settings(other, &config) => {
             return Err(format!(
-                "{CONFIG} already exists with a different configuration\nhint: to join {}, move \
-                 your own settings to another file in {CONFIG_DIR}, rename this one to \
-                 `stead.hcl.old`, and repeat the command; the node keeps its volumes",
+                "{CONFIG} already exists with a different configuration\nhint: to join {}, name \
+                 all roles that this host has (-server, -client), or move your own settings to \
+                 another file in {CONFIG_DIR}, rename this one to `stead.hcl.old`, and repeat the \
+                 command; the node keeps its volumes",
                 join.server
             ));
         }

@@ -207,6 +207,46 @@ fn a_server_or_node_with_a_volume_is_removed_only_on_request_and_can_return() {
 }
 
 #[test]
+fn a_removed_host_is_ready_after_a_join_with_a_valid_token_only() {
+    let Some(lab) = cluster(&[("server2", 2), ("client1", 11)]) else { return };
+    let is_ready = "stead node status | grep 'client1.*ready'";
+    let remove = "stead node remove -yes client1";
+    lab.sh("server2", &format!("{JOIN} -server"));
+    lab.sh("client1", JOIN);
+    lab.sh("server1", &format!("{is_ready}; stead operator snapshot save member.snap; {remove}"));
+    lab.sh("server1", "stead operator snapshot restore member.snap");
+    assert!(!lab.sh("server1", "stead node status").contains("client1"));
+    lab.sh("server1", "stead operator snapshot save removed.snap");
+    lab.sh("server1", "stead operator join-token -ttl 1ms >expired");
+    fails(&lab, "client1", &JOIN.replace("$TOKEN", "$(<expired)"), "node remove -undo");
+    lab.sh("client1", JOIN);
+    lab.sh("server1", &format!("{is_ready}; stead operator snapshot restore removed.snap"));
+    lab.sh("client1", &JOIN.replace("$TOKEN", "$(<expired)"));
+
+    lab.sh("server1", remove);
+    let through_follower = JOIN.replace("10.0.0.1", "10.0.0.2");
+    lab.sh("client1", &format!("stead setup -remove -yes; {through_follower}"));
+    lab.sh("server1", is_ready);
+}
+
+#[test]
+fn a_joined_host_gains_the_other_role() {
+    let Some(lab) = cluster(&[("server2", 2), ("client1", 11)]) else { return };
+    let both = format!("{JOIN} -server -client");
+    lab.sh("client1", &format!("{SETUP}; echo 'log_level = \"info\"' >>/etc/stead/stead.hcl"));
+    lab.sh("client1", &format!("{JOIN}; [ -e /etc/stead/zz-client-only.hcl ]"));
+    run_database(&lab, "client1");
+    let task = lab.sh("client1", RUNS);
+    lab.sh("server1", "stead operator join-token -client >client");
+    fails(&lab, "client1", &both.replace("$TOKEN", "$(<client)"), "for clients only");
+    fails(&lab, "client1", &format!("{JOIN} -server"), "all roles");
+    lab.sh("client1", &both);
+    prints(&lab, "server2", &format!("{JOIN} -server; {both} -grow"), "3 voters");
+    lab.sh("server1", "[ $(stead node status | grep -c ready) = 3 ]");
+    assert_eq!(lab.sh("client1", RUNS), task);
+}
+
+#[test]
 fn a_server_moves_with_a_snapshot_and_its_volume_follows() {
     let Some(lab) = cluster(&[("server9", 9), ("client1", 11)]) else { return };
     lab.sh("client1", JOIN);

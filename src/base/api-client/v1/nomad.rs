@@ -94,6 +94,7 @@ routes! {
     events() = GET "event/stream" -> Value;
 
     nodes() = GET "nodes" -> Vec<NodeStub>;
+    node_refusal() = GET "client/refusal" -> Option<String>;
     node_data() = GET "nodes/data" -> Vec<NodeData>;
     node(id) = GET "node/*" -> Node;
     node_allocs(id) = GET "node/*/allocations" -> Vec<Allocation>;

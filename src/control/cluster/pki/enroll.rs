@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::Request;
 use hyper::client::conn::http2;
@@ -44,6 +45,9 @@ struct EnrollRequest {
     public_key: String,
     is_server: bool,
     region: String,
+    /// The ID that the host already has. The token undoes a removal of that node.
+    #[serde(default)]
+    node: Option<String>,
 }
 
 /// The issued certificate and the CA certificate, in PEM.
@@ -55,11 +59,11 @@ struct EnrollResponse {
     authority_key: Option<String>,
 }
 
-/// Handles an `EnrollRequest`.
+/// Handles an `EnrollRequest`. Returns the response, and the node that the token readmits.
 pub(crate) fn handle(
     authority: Option<&CertificateAuthority>,
     body: &[u8],
-) -> Result<Vec<u8>, RpcError> {
+) -> Result<(Bytes, Option<String>), RpcError> {
     let authority = authority.ok_or_else(no_ca_error)?;
     let request: EnrollRequest = decode(body)?;
     let now = Timestamp(cluster_clock::now());
@@ -79,7 +83,7 @@ pub(crate) fn handle(
         certificate,
         authority_key: request.is_server.then(|| authority.key().to_owned()),
     };
-    Ok(encode(&response)?.into())
+    Ok((encode(&response)?, request.node))
 }
 
 pub(crate) fn no_ca_error() -> RpcError {
@@ -104,7 +108,7 @@ pub async fn enroll(
     enrollment: Enrollment<'_>,
     tasks: &TaskSet,
 ) -> Result<(), RpcError> {
-    let (key, response) = request(address, enrollment, tasks).await?;
+    let (key, response) = request(address, enrollment, None, tasks).await?;
     let bundle = PemBundle {
         ca_cert: &response.authority,
         ca_key: response.authority_key.as_deref(),
@@ -121,7 +125,18 @@ pub async fn check(
     enrollment: Enrollment<'_>,
     tasks: &TaskSet,
 ) -> Result<(), RpcError> {
-    request(address, enrollment, tasks).await.map(drop)
+    readmit(address, enrollment, None, tasks).await
+}
+
+/// Like [`check`], and also undoes a removal of the node with the ID `node`.
+#[doc(hidden)]
+pub async fn readmit(
+    address: &str,
+    enrollment: Enrollment<'_>,
+    node: Option<&str>,
+    tasks: &TaskSet,
+) -> Result<(), RpcError> {
+    request(address, enrollment, node, tasks).await.map(drop)
 }
 
 fn failed(error: &(dyn std::error::Error + 'static)) -> RpcError {
@@ -131,6 +146,7 @@ fn failed(error: &(dyn std::error::Error + 'static)) -> RpcError {
 async fn request(
     address: &str,
     Enrollment { token, is_server, region }: Enrollment<'_>,
+    node: Option<&str>,
     tasks: &TaskSet,
 ) -> Result<(KeyPair, EnrollResponse), RpcError> {
     let key = KeyPair::generate().map_err(|error| failed(&error))?;
@@ -139,6 +155,7 @@ async fn request(
         public_key: STANDARD.encode(key.der_bytes()),
         is_server,
         region: region.to_owned(),
+        node: node.map(str::to_owned),
     };
     let payload = serde_json::to_vec(&request).map_err(|error| failed(&error))?;
     let body = send(address, token, region, payload, tasks).await?;

@@ -344,11 +344,27 @@ impl RpcServer {
     async fn handle_enroll(&self, request: Request<Incoming>) -> Result<Bytes, RpcError> {
         let body = collect(request.into_body(), enroll::MAX_MESSAGE_BYTES);
         let body = with_timeout(ENROLL_PATH, HANDSHAKE_TIMEOUT, body).await??;
-        enroll::handle(self.authority(), &body).map(Bytes::from)
+        Box::pin(self.admit(body, true)).await
+    }
+
+    /// Issues a certificate. Only the leader can do so for a removed node, which it readmits.
+    async fn admit(&self, body: Bytes, may_forward: bool) -> Result<Bytes, RpcError> {
+        let (response, node) = enroll::handle(self.authority(), &body)?;
+        let removed = node.and_then(|id| self.server.state().record::<removal::RemovedNode>(&id));
+        let Some(removed) = removed else { return Ok(response) };
+        if may_forward && let Some(leader) = self.leader.conn().await? {
+            return leader.send("/passed-on/join", full_body(body), HANDSHAKE_TIMEOUT).await;
+        }
+        removal::undo(&self.server, &removed.key, &removed.value).await?;
+        tracing::info!(node = removed.key, "a join token has readmitted a removed node");
+        Ok(response)
     }
 
     /// Handles a node's RPC on the leader.
     async fn handle_node(&self, method: &str, body: &Bytes) -> Result<Bytes, RpcError> {
+        if method == "join" {
+            return Box::pin(self.admit(body.clone(), false)).await;
+        }
         if method == feature_endpoint::METHOD {
             return Box::pin(feature_endpoint::handle(&self.server, &self.routes, body)).await;
         }

@@ -1,6 +1,7 @@
 //! The arguments of the `setup` command.
 
 pub(crate) mod compat;
+mod node;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -9,6 +10,8 @@ use stead_config::Options;
 use stead_remote::Destination;
 
 pub use self::compat::{finish_server_join, ui_host};
+#[doc(hidden)]
+pub use self::node::await_node;
 use crate::Host;
 use crate::client::{Client, ClientConfig};
 use crate::connection::Connection;
