@@ -4,11 +4,13 @@
 //! lists the queries instead, and the leader repeats the request with their results.
 //! `workload`, `template` and `task` each have the part that uses their code.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use stead_model::allocation::AllocNetworkStatus;
+use stead_model::node::HostVolumeInfo;
 use stead_model::task_network::TaskNetwork;
 use stead_model::{Allocation, consul, vault};
 use stead_network::port_owner::{self, PortOwnerInfo};
@@ -51,6 +53,20 @@ pub struct Request {
     pub alloc: Arc<Allocation>,
     pub task: String,
     pub found: Vec<(Lookup, Found)>,
+    /// Set if a move or a failover brings the task to this node.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub arrival: Option<Arrival>,
+}
+
+/// The data that reaches the node before the task starts. Its image does so too.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Arrival {
+    pub paths: Vec<PathBuf>,
+    /// Further entries of `Node::host_volumes`.
+    pub volumes: BTreeMap<String, HostVolumeInfo>,
 }
 
 /// The result of a dry run.
@@ -68,6 +84,10 @@ pub struct Report {
     /// The lookups without which the report is incomplete.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lookups: Vec<Lookup>,
+    /// Whether the request's arrival was considered, which a node of 0.3.0 cannot do.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_arrival: bool,
 }
 
 /// A dry run in progress.
@@ -77,6 +97,7 @@ pub(crate) struct DryRun<'a> {
     pub report: Report,
     /// The ports on which the running version of the task listens.
     pub listening: BTreeSet<u16>,
+    pub arrival: Option<&'a Arrival>,
     found: &'a [(Lookup, Found)],
 }
 
@@ -161,12 +182,14 @@ impl ClientEndpoint {
         let mut report = Report::default();
         let result = TaskRef::find(&request.alloc, &request.task).and_then(|task_ref| {
             let (client, found) = (&*self.client, request.found.as_slice());
-            let listening = self.listening(request);
-            let mut run = DryRun { client, task_ref, listening, report: Report::default(), found };
+            let (listening, arrival) = (self.listening(request), request.arrival.as_ref());
+            let mut run =
+                DryRun { client, task_ref, listening, arrival, report: Report::default(), found };
             let result = run.run();
             report = run.report;
             result
         });
+        report.has_arrival = request.arrival.is_some();
         report.problems.extend(result.err().map(|cause| error::chain(&cause)));
         if report.lookups.is_empty() {
             self.check_static_ports(&request.alloc, &mut report);

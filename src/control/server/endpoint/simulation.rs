@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use stead_model::{AllocMetric, EvalTrigger, JobKey, NodeId};
+use stead_model::{AllocMetric, Allocation, EvalTrigger, JobKey, NodeId};
 use stead_state::{Command, Operation, Reply, State, apply};
 
 use super::new_eval;
@@ -18,6 +18,9 @@ pub struct Simulated {
     pub placed: BTreeMap<String, NodeId>,
     /// The groups that could not be placed completely.
     pub failed: BTreeMap<String, AllocMetric>,
+    /// The placed allocations, each with its job.
+    #[doc(hidden)]
+    pub allocs: Vec<Allocation>,
 }
 
 impl Server {
@@ -38,11 +41,14 @@ impl Server {
             let job = state.job(key).cloned().ok_or_else(ServerError::job_not_found)?;
             let eval = new_eval(&job, EvalTrigger::JobRegister, now());
             let view = SchedulerView::new(Arc::new(state.clone()), self);
-            let input = view.input(&eval, Some(job), &config, &nodes);
+            let input = view.input(&eval, Some(Arc::clone(&job)), &config, &nodes);
             let outcome = set_aside::schedule(&input, now()).map_err(ServerError::Invalid)?;
             let allocs = outcome.plan.node_allocation.values().flatten();
-            let placed = allocs.map(|alloc| (alloc.name.clone(), alloc.node_id.clone())).collect();
-            results.push(Simulated { placed, failed: outcome.failed });
+            let placed =
+                allocs.clone().map(|alloc| (alloc.name.clone(), alloc.node_id.clone())).collect();
+            let allocs = allocs
+                .map(|it| Allocation { job: Some(Arc::clone(&job)), ..Allocation::clone(it) });
+            results.push(Simulated { placed, allocs: allocs.collect(), failed: outcome.failed });
             let plan = Box::new(outcome.plan);
             let intent =
                 Operation::ApplyPlan { plan, preemption_evals: Vec::new(), on_full: Vec::new() };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::Method;
 use stead_api::admission::{self, AdmissionContext};
-use stead_client::dry_run::{Found, Lookup, Report, Request};
+use stead_client::dry_run::{Arrival, Found, Lookup, Report, Request};
 use stead_client::upstream::{TaskIdentity, WatchQuery};
 use stead_cluster::rpc::{consul_endpoint, watch_endpoint};
 use stead_feature::calls::{json_body, read_json};
@@ -44,19 +44,43 @@ pub(super) fn admit(
 
 pub(super) async fn check(cx: &Context, job: Job) -> NodeApiResult<Report> {
     let mut report = Report::default();
+
     let parameters = job.parameterized_job.as_ref();
     let has_parameters = parameters.is_some_and(|it| !it.meta_required.is_empty());
     let allocs = place(cx.server()?, job, &mut report);
+    let mut run = dry_run(cx, &allocs, None, has_parameters).await?;
+    run.problems.extend(report.problems);
+    run.unverified.extend(report.unverified);
+    Ok(run)
+}
+
+/// Examines each task of `allocs` on its node. `has_parameters` is true if the tasks lack the
+/// metadata of a dispatch. With an `arrival`, a node that does not respond is an error.
+#[doc(hidden)]
+pub async fn dry_run(
+    cx: &Context,
+    allocs: &[Arc<Allocation>],
+    arrival: Option<&Arrival>,
+    has_parameters: bool,
+) -> NodeApiResult<Report> {
+    let mut report = Report::default();
     let deadline = tokio::time::Instant::now() + TIMEOUT;
-    for alloc in &allocs {
+    for alloc in allocs {
         let Some(group) = alloc.group() else { continue };
         for task in &group.tasks {
             if task.is_built_in() {
                 continue;
             }
-            let run =
-                tokio::time::timeout_at(deadline, Box::pin(run_task(cx, alloc, &task.name))).await;
+            let run = tokio::time::timeout_at(
+                deadline,
+                Box::pin(run_task(cx, alloc, &task.name, arrival)),
+            )
+            .await;
             let run = run.map_err(|_| fail(ErrorKind::Unavailable, "the dry run timed out"))?;
+            if arrival.is_some() && run.as_ref().is_err_and(|it| it.kind == ErrorKind::Unavailable)
+            {
+                return run;
+            }
             let named =
                 |text: String| format!("group {:?}, task {:?}: {text}", group.name, task.name);
             let mut run = run.unwrap_or_else(|cause| {
@@ -128,16 +152,25 @@ fn reasons(metric: &AllocMetric) -> String {
 }
 
 /// Repeats the dry run of a task until its node needs no more data.
-async fn run_task(cx: &Context, alloc: &Arc<Allocation>, task: &str) -> NodeApiResult<Report> {
+async fn run_task(
+    cx: &Context,
+    alloc: &Arc<Allocation>,
+    task: &str,
+    arrival: Option<&Arrival>,
+) -> NodeApiResult<Report> {
     let server = cx.server()?;
     let node = server.state().node(&alloc.node_id).cloned();
     let node = node.ok_or_else(|| fail(ErrorKind::NotFound, "node not found"))?;
     let (mut request, mut bytes) = (Request::default(), 0);
     (request.alloc, request.task) = (Arc::clone(alloc), task.to_owned());
+    request.arrival = arrival.cloned();
     'rounds: for _ in 0..MAX_ROUNDS {
         let body =
             cx.call_node(&node, Method::PUT, "client/start-check", json_body(&request)).await?;
         let report: Report = read_json(body).await?;
+        if arrival.is_some() && !report.has_arrival {
+            return Err(fail(ErrorKind::Invalid, "the node's agent is too old"));
+        }
         if report.lookups.is_empty() {
             return Ok(report);
         }

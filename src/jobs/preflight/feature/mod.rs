@@ -12,6 +12,9 @@ use std::sync::Arc;
 use stead_api::admission::JobLimits;
 use stead_feature::{Context, Feature, Route};
 
+#[doc(hidden)]
+pub use self::leader::dry_run;
+
 /// The dry runs of an agent, with its limits on jobs.
 #[derive(Debug)]
 pub struct StartCheck(pub Arc<Context>, pub JobLimits);

@@ -33,10 +33,12 @@ pub(crate) fn examine(
         run.unverified("its `sysctl` settings were not applied");
     }
     let mut plan = prepare::checked_plan(client, &driver, task_ref, config)?;
+    let mut arrival = run.arrival.cloned().unwrap_or_default();
+    arrival.volumes.extend(node.host_volumes.clone());
     let (mut requests, mut offered) = (group.volumes.clone(), BTreeMap::new());
     for request in requests.values_mut().filter(|it| host_volume::is_host(it)) {
         request.source = host_volume::source_name(request, alloc.index().unwrap_or_default());
-        let found = host_volume::resolve(&node.host_volumes, &alloc.namespace, &request.source);
+        let found = host_volume::resolve(&arrival.volumes, &alloc.namespace, &request.source);
         offered.extend(found.map(|(_, info)| (request.source.clone(), info.clone())));
     }
     let requested = prepare::requested_mounts(task_ref, interpolator, driver.isolation())?;
@@ -62,7 +64,8 @@ pub(crate) fn examine(
     ];
     match driver.dry_run(&plan, &context) {
         Ok(absent) => {
-            for file in absent {
+            let arrives = |path: &PathBuf| arrival.paths.iter().any(|it| path.starts_with(it));
+            for file in absent.iter().filter(|file| !file.candidates.iter().any(arrives)) {
                 let usable =
                     rendered.iter().filter(|(_, mode)| !file.is_program || mode & 0o111 != 0);
                 let mut all = usable.map(|(path, _)| path).chain(&created);
@@ -114,6 +117,10 @@ fn stored_image(run: &mut DryRun<'_>, plan: &Plan) -> Result<Option<Image>, Prep
     let Some(wanted) = &plan.image else { return Ok(None) };
     let (client, name) = (run.client, || wanted.reference.clone());
     let store = client.images.as_ref().ok_or_else(|| PrepareError::NoStore(name()))?;
+    // The tag may still name another image than the one that arrives.
+    if run.arrival.is_some() {
+        return Ok(None);
+    }
     if plan.image_archive().is_some() {
         run.unverified("its image archive was not loaded");
         return Ok(None);

@@ -93,7 +93,7 @@ pub(crate) fn render(
     }
     let mut rendered = Rendered::default();
     for file in pass.files {
-        if String::from_utf8_lossy(&file.bytes).contains(NO_VALUE) {
+        if run.arrival.is_none() && String::from_utf8_lossy(&file.bytes).contains(NO_VALUE) {
             run.problem(format!(
                 "template {:?} prints `{NO_VALUE}` for a missing field",
                 file.template_dest
@@ -179,7 +179,12 @@ fn explain(
     };
     let needs_server = pass.external_reads.keys().any(|query| !cache.external.is_watched(query));
     let reads_file = pass.reads.iter().any(|it| matches!(it, Dependency::File(_)));
-    if needs_server && pass.cause.is_none() {
+    // The services of a lost node return only with its failover.
+    let namespace = &job.namespace;
+    let reads_services =
+        pass.reads.iter().any(|it| Read::Native(it.clone()).query(namespace).is_some())
+            || pass.external_reads.keys().any(|it| matches!(it, ExternalQuery::Consul(_)));
+    if (needs_server && pass.cause.is_none()) || (reads_services && run.arrival.is_some()) {
         run.unverified(format!("template {:?} was not rendered", template.dest_path));
     } else if !pass.missing.is_empty() && pass.missing.iter().all(is_of_job) {
         run.unverified(format!("another task of the job must become healthy first: {text}"));

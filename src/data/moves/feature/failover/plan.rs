@@ -64,7 +64,7 @@ pub(super) async fn prepare(
     interrupted.retain(|key| allocs::version_at(&state, key, revision).is_some());
     allocs::refresh(store, &mut plan);
     check_source(store, &plan)?;
-    check_target(store, &plan)?;
+    Box::pin(check_target(cx, store, &plan)).await?;
     replica::Set { cx, store, id: &set.id }.check_promotion(&plan.target).await?;
     if occasion == Occasion::Planned {
         Box::pin(check_complete(cx, store, set, &plan)).await?;
@@ -127,7 +127,7 @@ pub(super) fn check_source(store: &Store, plan: &Journal) -> NodeApiResult<()> {
 }
 
 /// Fails if the jobs would not start on the standby, so that no write is given up in vain.
-fn check_target(store: &Store, plan: &Journal) -> NodeApiResult<()> {
+async fn check_target(cx: &Moves, store: &Store, plan: &Journal) -> NodeApiResult<()> {
     let (state, mut plan) = (store.0.state(), plan.clone());
     if !state.node(&plan.target).is_some_and(|node| node.is_ready()) {
         return Err(conflict(format!(
@@ -143,7 +143,7 @@ fn check_target(store: &Store, plan: &Journal) -> NodeApiResult<()> {
             .is_none_or(|it| !it.is_active() && it.status != DeploymentStatus::Failed);
         instance.should_run &= is_settled && !strays.contains(&instance.job);
     }
-    plan::check_placement(store, &plan)
+    plan::check_start(cx, store, &plan).await
 }
 
 /// Fails unless a last pass gives the standby everything that the jobs have on the source.
@@ -172,7 +172,11 @@ pub(super) async fn check_complete(
             "the jobs or their volumes have changed since the last copy; hint: see `stead job standby`",
         ));
     }
-    if blocker.is_empty() { Ok(()) } else { Err(conflict(blocker)) }
+    if blocker.is_empty() {
+        plan::check_start(cx, store, &current).await
+    } else {
+        Err(conflict(blocker))
+    }
 }
 
 fn warnings(state: &State, plan: &Journal, occasion: Occasion) -> Vec<String> {

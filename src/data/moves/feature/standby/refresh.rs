@@ -13,7 +13,7 @@ use stead_state::State;
 use stead_sys::clock;
 
 use super::age::{Stamp, Taken};
-use super::choice::{self, Failures};
+use super::choice::{self, History};
 use super::duty::{self, Duty};
 use super::record::{Replica, Set};
 use super::{images, retire};
@@ -68,7 +68,7 @@ pub(super) async fn refresh(
     store: &Store,
     mut set: Set,
     owner: &JobKey,
-    failures: &mut Failures,
+    history: &mut History,
 ) -> NodeApiResult<()> {
     let planned = store.0.state();
     let source =
@@ -78,7 +78,7 @@ pub(super) async fn refresh(
     }
     let definitions = versions(&planned, &set);
     drop(planned);
-    let Fit { mut plan, blocker } = choice::choose(cx, store, &set, &source, failures).await?;
+    let Fit { mut plan, blocker } = choice::choose(cx, store, &set, &source, history).await?;
     // Another job version may write the data with an image that the plan does not have.
     let check = || {
         let state = store.0.state();
@@ -103,11 +103,11 @@ pub(super) async fn refresh(
     };
     let copied = copied.await;
     if copied.is_err() && check().is_ok() {
-        *failures.entry(target.clone()).or_default() += 1;
+        *history.failures.entry(target.clone()).or_default() += 1;
     }
     let (copy, used) = copied?;
     let copy = Replica { filled: source.filled(), ..copy };
-    failures.remove(&target);
+    history.failures.remove(&target);
     let record = |it: &mut Set| {
         (it.copy, it.next, it.is_doubtful) = (Some(copy.clone()), None, false);
         (it.error, it.blocker) = (String::new(), blocker.clone());

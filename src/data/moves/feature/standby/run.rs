@@ -13,7 +13,7 @@ use stead_state::{JobClass, State, Table, Topic};
 use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 
-use super::choice::{self, Failures};
+use super::choice::{self, History};
 use super::duty::{self, Duty};
 use super::record::Set;
 use super::{refresh, retire, status};
@@ -97,7 +97,7 @@ async fn supervise(cx: &Moves, store: &Store) {
 }
 
 /// The facts whose change starts the next round before its time.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 struct Occasion {
     duty: Duty,
     epoch: u64,
@@ -132,7 +132,7 @@ impl Occasion {
 
 /// Performs the duties of a set. Returns its ID once the record is deleted.
 async fn tend(cx: &Moves, store: &Store, id: String) -> String {
-    let (mut failures, mut retry) = (Failures::new(), Duration::ZERO);
+    let (mut history, mut retry, mut last) = (History::default(), Duration::ZERO, None);
     loop {
         let (state, started) = (store.0.state(), clock::monotonic());
         let Some((set, occasion)) = Set::find(&state, &id).zip(Occasion::of(&state, &id)) else {
@@ -140,12 +140,15 @@ async fn tend(cx: &Moves, store: &Store, id: String) -> String {
         };
         let interval = duty::interval(&state, &set);
         drop(state);
+        if last.replace(occasion.clone()).as_ref() != Some(&occasion) {
+            history.starts.clear();
+        }
         let is_obsolete = |state: &State| {
             Set::find(state, &id)
                 .is_none_or(|now| now.epoch != set.epoch || duty::of(state, &now) != occasion.duty)
         };
         let result = tokio::select! {
-            result = perform(cx, store, &set, &occasion.duty, &mut failures).boxed() => result,
+            result = perform(cx, store, &set, &occasion.duty, &mut history).boxed() => result,
             () = until(store, &TOPICS, is_obsolete) => continue,
         };
         retry = if result.is_ok() { Duration::ZERO } else { RETRY.after(retry) };
@@ -183,7 +186,7 @@ async fn perform(
     store: &Store,
     set: &Set,
     duty: &Duty,
-    failures: &mut Failures,
+    history: &mut History,
 ) -> NodeApiResult<()> {
     match duty {
         Duty::Refresh(owner) => {
@@ -193,7 +196,7 @@ async fn perform(
                 () = until(store, &TOPICS, is_settled) => {}
                 () = tokio::time::sleep(HANDOVER_TIMEOUT) => {}
             }
-            refresh::refresh(cx, store, set.clone(), owner, failures).boxed().await
+            refresh::refresh(cx, store, set.clone(), owner, history).boxed().await
         }
         Duty::Locked { is_stuck: true, .. } if !set.is_doubtful => {
             refresh::edit(store, set, |it| it.is_doubtful = true).await.map(drop)

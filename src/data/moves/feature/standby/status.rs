@@ -9,6 +9,7 @@ use stead_feature::Store;
 use stead_http::feature_api::FeatureRequest;
 use stead_model::JobKey;
 use stead_model::standby::is_automatic;
+use stead_operation::Lease;
 use stead_state::State;
 use stead_state::records::RECORD_TOPIC;
 use stead_view::Standby;
@@ -18,6 +19,7 @@ use super::duty::{self, Duty};
 use super::record::Set;
 use super::run::until;
 use crate::feature::Moves;
+use crate::feature::journal::Journal;
 
 /// A copy is stale when it is older than two intervals and this time.
 const STALE_MARGIN: Duration = Duration::from_mins(1);
@@ -127,11 +129,23 @@ fn assess(state: &State, set: &Set, age: Option<Age>) -> (&'static str, String) 
     } else if age.duration > duty::interval(state, set) * 2 + STALE_MARGIN {
         let slow = "the pass takes longer than the interval";
         (Standby::STALE, if error.is_empty() { slow.to_owned() } else { error })
-    } else if set.blocker.is_empty() {
+    } else if !set.blocker.is_empty() {
+        (Standby::BLOCKED, set.blocker.clone())
+    } else if is_complete(state, set, &copy.plan) {
         (Standby::CURRENT, error)
     } else {
-        (Standby::BLOCKED, set.blocker.clone())
+        (if set.error.is_empty() { Standby::PENDING } else { Standby::BLOCKED }, error)
     }
+}
+
+/// Returns whether the copy has each job, and was checked for its present version. An operation
+/// may still return to an earlier version.
+fn is_complete(state: &State, set: &Set, plan: &Journal) -> bool {
+    let copied = plan.jobs();
+    set.jobs.iter().all(|key| {
+        let is_newer = state.job(key).is_some_and(|it| it.job_modify_index > plan.planned_index);
+        copied.contains(key) && (!is_newer || Lease::of_job(state, key).is_some())
+    })
 }
 
 /// Omits the error, which can quote a file name or a registry's response.

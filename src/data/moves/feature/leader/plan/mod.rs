@@ -6,6 +6,7 @@ mod read_only;
 mod snapshots;
 mod source;
 pub(crate) mod standby;
+mod start;
 mod target;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 use stead_view::MoveRequest;
 
+pub(crate) use self::start::check_start;
 pub(crate) use self::target::check_placement;
 use crate::feature::journal::Journal;
 use crate::feature::{Moves, conflict};
@@ -103,5 +105,5 @@ pub(crate) async fn check_unchanged(
         let text = "the jobs that use the data have changed";
         return Err(Error::conflict(text).hint("run the command again").into());
     }
-    check_placement(store, journal)
+    check_start(cx, store, journal).await
 }

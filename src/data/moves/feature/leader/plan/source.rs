@@ -16,7 +16,7 @@ use stead_view::MoveRequest;
 use super::{Purpose, find_node};
 use crate::feature::journal::{Item, Kind};
 use crate::feature::leader::remote::Remote;
-use crate::feature::leader::selection::{Selection, Survey, User};
+use crate::feature::leader::selection::{Selection, Survey, Use, User};
 use crate::feature::leader::users::{self, Located};
 use crate::feature::protocol::{Action, Found};
 use crate::feature::{Moves, conflict};
@@ -35,13 +35,34 @@ pub(super) struct Selected {
     /// The state of each item of the survey.
     pub found: Vec<Found>,
     pub selection: Selection,
-    /// The warnings about written paths that are not copied.
-    pub omissions: BTreeSet<String>,
+    /// The mounts of paths that are not local data, and so are not copied.
+    pub foreign: Vec<Use>,
 }
 
 impl Selected {
     pub(super) fn users(&self) -> impl Iterator<Item = &User> {
         self.selection.users.iter().map(|index| &self.survey.users()[*index])
+    }
+
+    /// Returns a warning for each written path that is not copied.
+    pub(super) fn omissions(&self) -> BTreeSet<String> {
+        let warning = |used: &Use| {
+            let Found::NotLocal(reason) = &self.found[used.item] else { return None };
+            let name = &self.survey.item(used.item).name;
+            Some(format!(
+                "{name} is not copied, because {reason}; check that the destination has it"
+            ))
+        };
+        self.foreign.iter().filter(|used| used.writes).filter_map(warning).collect()
+    }
+
+    /// Returns the host paths that the destination must have. A task creates the sockets in its data.
+    pub(super) fn shares(&self) -> Vec<Item> {
+        let is_in_data = |item: &Item| {
+            self.selection.items.iter().any(|it| item.path.starts_with(&self.survey.item(*it).path))
+        };
+        let items = self.foreign.iter().map(|used| self.survey.item(used.item));
+        items.filter(|item| item.kind == Kind::HostPath && !is_in_data(item)).cloned().collect()
     }
 
     /// Returns a line for each item and instance, to detect changes.
@@ -171,28 +192,15 @@ pub(super) async fn select(
         Found::Missing | Found::NotLocal(_) => None,
     });
     let real = real.collect();
-    let omitted: Vec<_> = all.iter().map(|user| not_copied(user, &items, &found)).collect();
+    let uses: Vec<_> = all.iter().map(|user| user.uses.clone()).collect();
     let survey = Survey::new(items, real, all);
     let mut request = MoveRequest { from: node.id.to_string(), ..request.clone() };
     let Some(seed) = seed(&survey, &mut request, named) else { return Ok(None) };
     let selection = survey.complete(seed);
-    let omissions = selection.users.iter().flat_map(|user| omitted[*user].clone()).collect();
-    let selected = Selected { purpose, node, request, survey, found, selection, omissions };
+    let mounts = selection.users.iter().flat_map(|user| uses[*user].clone());
+    let foreign = mounts.filter(|used| matches!(found[used.item], Found::NotLocal(_))).collect();
+    let selected = Selected { purpose, node, request, survey, found, selection, foreign };
     check(&selected).map(|()| Some(selected))
-}
-
-/// Returns a warning for each path that `user` writes and a move does not copy.
-fn not_copied(user: &User, items: &[Item], found: &[Found]) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for used in user.uses.iter().filter(|used| used.writes) {
-        if let Found::NotLocal(reason) = &found[used.item] {
-            warnings.push(format!(
-                "{} is not copied, because {reason}; check that the destination has it",
-                items[used.item].name
-            ));
-        }
-    }
-    warnings
 }
 
 /// Returns the start of the selection. A request that names only a node is given a subject.

@@ -9,9 +9,8 @@ use stead_model::{JobKey, Node, NodeId};
 use stead_view::MoveRequest;
 
 use super::source::{self, Selected};
-use super::{Purpose, target};
+use super::{Purpose, start, target};
 use crate::feature::journal::Journal;
-use crate::feature::leader::remote::Remote;
 use crate::feature::protocol::Found;
 use crate::feature::{Moves, conflict};
 
@@ -58,7 +57,7 @@ impl Source {
         self.0.selection.items.iter().filter_map(name).collect()
     }
 
-    /// Fails if `node` cannot take the data.
+    /// Fails if `node` cannot take the data. The caller checks the start of the tasks.
     pub(crate) async fn fit(
         &self,
         cx: &Moves,
@@ -66,10 +65,9 @@ impl Source {
         node: &Arc<Node>,
     ) -> NodeApiResult<Fit> {
         let plan = target::fit_data(cx, store, &self.0, node).await?;
-        let remote = Remote { cx, store, node: &node.id, move_id: "" };
         let checked = if node.is_ready() {
-            let subnets = target::check_subnets(remote, node, &plan).await;
-            subnets.and_then(|()| target::check_placement(store, &plan))
+            let shares = start::check_shares(cx, store, &self.0, node).await;
+            shares.and_then(|()| target::check_placement(store, &plan))
         } else {
             Err(conflict(format!("node {} is draining or ineligible", node.name)))
         };

@@ -7,18 +7,17 @@ use std::sync::Arc;
 use stead_backup::feature::node::trash;
 use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
-use stead_model::endpoint::{Endpoint, Planned};
 use stead_model::host_volume::plugin_attribute;
 use stead_model::node::Eligibility;
 use stead_model::reason::Filter;
 use stead_model::volume_claim::VolumeLocality;
-use stead_model::{AllocMetric, Allocation, ClientStatus, Node, job_meta, project};
+use stead_model::{AllocMetric, Allocation, ClientStatus, JobKey, Node, project};
 use stead_state::{Operation, State};
 use stead_sys::error::{Error, ErrorKind};
 use stead_view::{Move, MoveRequest};
 
 use super::source::Selected;
-use super::{Purpose, read_only, snapshots};
+use super::{Purpose, read_only, snapshots, start};
 use crate::feature::journal::{Instance, Item, Journal, Kind, Step};
 use crate::feature::leader::claims::{self, Placement};
 use crate::feature::leader::remote::Remote;
@@ -51,9 +50,8 @@ pub(super) async fn fit(
         let snapshots = snapshots::following(&journal.items, &here, &there);
         journal.items.extend(snapshots);
     }
-    check_placement(store, &journal)?;
-    let remote = Remote { cx, store, node: &node.id, move_id: "" };
-    check_subnets(remote, node, &journal).await.map(|()| journal)
+    start::check_shares(cx, store, selected, node).await?;
+    start::check_start(cx, store, &journal).await.map(|()| journal)
 }
 
 /// Like [`fit`], without update snapshots, and whether or not the jobs can run on `node`.
@@ -95,31 +93,6 @@ pub(super) async fn fit_data(
     let mut plan = journal(&state, selected, node, &copies)?;
     plan.view.warnings.extend(warnings);
     Ok(plan)
-}
-
-/// Fails if `node` would refuse the subnets or addresses of a project.
-pub(super) async fn check_subnets(
-    remote: Remote<'_>,
-    node: &Arc<Node>,
-    journal: &Journal,
-) -> NodeApiResult<()> {
-    for key in journal.jobs() {
-        let Some(job) = remote.store.0.state().job(&key).cloned() else { continue };
-        let groups =
-            job.task_groups.iter().filter(|it| it.count > 0 && job_meta::host_links(it).is_set());
-        let endpoints: Vec<_> = groups.map(Endpoint::of).collect();
-        if endpoints.is_empty() {
-            continue;
-        }
-        let planned =
-            Planned { namespace: job.namespace.clone(), job_id: job.id.clone(), endpoints };
-        let call = remote.cx.put_node(node, "client/subnets/check", &planned);
-        let found: Option<String> = remote.watched(call).await?;
-        if let Some(reason) = found {
-            return Err(conflict(format!("job {} cannot run on {}: {reason}", job.id, node.name)));
-        }
-    }
-    Ok(())
 }
 
 /// Returns an item with its path on `node`.
@@ -251,7 +224,7 @@ fn journal(
             to: node.name.clone(),
             volumes: items.iter().map(|item| item.name.clone()).collect(),
             started: now(),
-            warnings: selected.omissions.iter().cloned().collect(),
+            warnings: selected.omissions().into_iter().collect(),
             ..Move::default()
         },
         step: Step::Queued,
@@ -343,10 +316,21 @@ fn rehearsal(state: &State, journal: &Journal, target: &Node) -> Vec<Operation> 
 
 /// Fails unless the scheduler would place the running instances on the destination.
 pub(crate) fn check_placement(store: &Store, journal: &Journal) -> NodeApiResult<()> {
-    let (state, keys, to) = (store.0.state(), journal.jobs(), &journal.view.to);
+    placements(store, journal).map(drop)
+}
+
+/// Like [`check_placement`], and returns the allocations of each job.
+pub(super) fn placements(
+    store: &Store,
+    journal: &Journal,
+) -> NodeApiResult<Vec<(JobKey, Vec<Allocation>)>> {
+    let (state, mut keys, to) = (store.0.state(), journal.jobs(), &journal.view.to);
+    // A job that was purged since the copy must not keep the others from failing over.
+    keys.retain(|key| state.job(key).is_some());
     let target =
         state.node(&journal.target).ok_or_else(|| conflict(format!("node {to} was removed")))?;
     let results = store.0.simulate(rehearsal(&state, journal, target), &keys);
+    let mut placed = Vec::new();
     for (key, result) in keys.iter().zip(results?) {
         for instance in journal.instances.iter().filter(|it| it.should_run && it.job == *key) {
             let name = format!("{}.{}[{}]", key.id, instance.group, instance.index);
@@ -357,8 +341,9 @@ pub(crate) fn check_placement(store: &Store, journal: &Journal) -> NodeApiResult
                 return Err(conflict(format!("job {} cannot run on {to}: {reasons}", key.id)));
             }
         }
+        placed.push((key.clone(), result.allocs));
     }
-    Ok(())
+    Ok(placed)
 }
 
 /// Returns the causes of a placement failure, without those that only exclude the other nodes.
