@@ -21,6 +21,8 @@ pub mod allocation;
 pub mod audit;
 pub mod bind_mount;
 pub mod cni;
+#[doc(hidden)]
+pub mod colocation;
 pub mod connect;
 pub mod constraint;
 pub mod consul;

@@ -4,12 +4,16 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use stead_model::colocation::Links;
 use stead_model::csi;
 use stead_model::host_volume::{HostVolume, TaskGroupClaim};
 use stead_model::usage::NodeUsage;
 use stead_model::volume_claim::VolumeClaims;
 use stead_model::volume_use::NamedVolumeUser;
-use stead_model::{AllocId, Allocation, Evaluation, Index, Job, JobKey, Node, NodeId, Timestamp};
+use stead_model::{
+    AllocId, Allocation, Evaluation, Index, Job, JobKey, Node, NodeId, TaskGroup, Timestamp,
+    project,
+};
 use stead_scheduler::{Config, Input, Lookup, NodeSet};
 use stead_state::{State, Table};
 
@@ -82,6 +86,24 @@ impl Lookup for SchedulerView {
 
     fn csi_volume(&self, namespace: &str, id: &str) -> Option<csi::Volume> {
         self.0.csi_volume(namespace, id)
+    }
+
+    fn linked_node(&self, job: &Job, group: &TaskGroup) -> Option<NodeId> {
+        // A project has a constraint for its node, and a job's own preferences take precedence.
+        let is_free = !project::is_project(job)
+            && job.spreads.is_empty()
+            && group.spreads.is_empty()
+            && job.affinities.is_empty()
+            && group.affinities.is_empty();
+        let links = Some(Links::of(job, group)).filter(|it| is_free && !it.is_empty())?;
+        let is_linked = |alloc: &&Arc<Allocation>| {
+            let other = alloc.job.as_deref().zip(alloc.group());
+            !alloc.is_terminal()
+                && (alloc.job_id != job.id || alloc.task_group != group.name)
+                && other.is_some_and(|(job, group)| links.shared(&Links::of(job, group)).is_some())
+        };
+        let newest = self.0.allocs().filter(is_linked).max_by_key(|alloc| alloc.create_index);
+        newest.map(|alloc| alloc.node_id.clone())
     }
 
     fn csi_plugin(&self, id: &str) -> Option<csi::Plugin> {

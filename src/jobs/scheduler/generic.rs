@@ -154,7 +154,8 @@ impl<'a> PlanBuilder<'a> {
         let sticky = previous.filter(|_| stead_model::ephemeral_disk::is_sticky(group));
         let preferred = writer.as_deref().or(sticky).map(|alloc| &alloc.node_id);
         let attached = previous.filter(|old| csi::keeps_attachment(old));
-        let preferred = preferred.or_else(|| attached.map(|old| &old.node_id));
+        let linked = self.input.lookup.linked_node(&place.job, group);
+        let preferred = preferred.or_else(|| attached.map(|old| &old.node_id).or(linked.as_ref()));
         let options = SelectOptions { penalised: &penalised, preferred };
         self.placer.csi.select(&place.name);
         self.placer.select_volumes(&place.job, group, &place.name, previous);

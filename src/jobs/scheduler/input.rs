@@ -17,7 +17,7 @@ use stead_model::volume_claim::VolumeClaims;
 use stead_model::volume_use::NamedVolumeUser;
 use stead_model::{
     AllocId, Allocation, Deployment, EvalId, EvalTrigger, Evaluation, Index, Job, JobKey, Node,
-    NodeId, Timestamp, glob,
+    NodeId, TaskGroup, Timestamp, glob,
 };
 
 /// Everything that scheduling depends on, apart from the seed and the time.
@@ -132,6 +132,12 @@ pub trait Lookup: fmt::Debug {
     fn csi_volume(&self, _namespace: &str, _id: &str) -> Option<csi::Volume> {
         None
     }
+    /// Returns the node of the newest allocation that `group` can reach only from there.
+    #[doc(hidden)]
+    fn linked_node(&self, _job: &Job, _group: &TaskGroup) -> Option<NodeId> {
+        None
+    }
+
     /// Returns a CSI plugin.
     fn csi_plugin(&self, _id: &str) -> Option<csi::Plugin> {
         None

@@ -3,13 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stead_api_client::v1;
+use stead_model::colocation;
 use stead_model::host_volume::HostVolumeStub;
 use stead_model::volume_claim::VolumeClaim;
 use stead_view::status::{Eligibility, NodeStatus};
 use stead_view::{Allocation, NodeStub};
 
 use super::api::Namespace;
+use super::plan::parse;
+use super::remembered::{decode_job, read_job};
 use super::{Error, Request};
+use crate::convert::{Conversion, Options};
+use crate::project::{MountKind, Project};
 
 /// The facts that decide where a project runs. A list that the token cannot read is `None`.
 pub(super) struct Cluster {
@@ -19,6 +24,8 @@ pub(super) struct Cluster {
     current: Option<String>,
     /// The node to which a move or a failover has tied a project that is down.
     tied: Option<String>,
+    /// The nodes of the projects with which a new one shares a network.
+    linked: BTreeSet<String>,
 }
 
 impl Cluster {
@@ -44,7 +51,39 @@ impl Cluster {
                 |it: &&VolumeClaim| it.volume == VolumeClaim::MOVED && !it.node_id.is_empty();
             tied = claims.iter().find(is_tie).map(|it| it.node_id.to_string());
         }
-        Ok(Self { nodes, volumes, current, tied })
+        Ok(Self { nodes, volumes, current, tied, linked: BTreeSet::new() })
+    }
+
+    /// Like [`Self::select`], and prefers the node of the projects that a new one can reach only
+    /// there. A project that mounts its files stays with them, and gets a warning from the servers.
+    pub(super) async fn place(
+        &mut self,
+        api: &Namespace<'_>,
+        project: &Project,
+        request: &Request,
+        conversion: &Conversion,
+    ) -> Result<Option<String>, Error> {
+        let mut mounts = project.services.iter().flat_map(|service| &service.volumes);
+        let has_files =
+            mounts.any(|it| matches!(it.kind, MountKind::Bind { is_relative: true, .. }));
+        let shares = project
+            .networks
+            .values()
+            .any(|it| it.external || !it.name.starts_with(&format!("{}_", project.name)));
+        let has_choice =
+            self.current.is_none() && self.nodes.as_ref().is_some_and(|it| it.len() > 1);
+        if has_files || !shares || !has_choice {
+            return self.select(request, &conversion.volumes);
+        }
+        let own = decode_job(&parse(api, conversion).await?)?;
+        let mut stubs = api.get(v1::jobs(), &[403], "list the jobs").await?.unwrap_or_default();
+        stubs.retain(|it| it.parent_id.is_empty());
+        for stub in stubs {
+            let other = read_job(api, &stub.id).await?.1;
+            let other = other.filter(|it| colocation::shared(&own, it).is_some());
+            self.linked.extend(other.and_then(|it| Options::of_job(&it).node));
+        }
+        self.select(request, &conversion.volumes)
     }
 
     /// Whether a volume exists, or the token cannot find out.
@@ -60,7 +99,7 @@ impl Cluster {
 
     /// Returns the ID of the project's node, or `None` if the token cannot find out about any.
     /// `volumes` are the project's, each with whether it is external.
-    pub(super) fn select(
+    fn select(
         &self,
         request: &Request,
         volumes: &BTreeMap<String, bool>,
@@ -118,7 +157,11 @@ impl Cluster {
                 && matches!(node.node_pool.as_str(), "" | "default")
         });
         let best = usable.min_by_key(|node| {
-            (request.preferred_node.as_ref() != Some(&node.id), node.name.clone())
+            (
+                !self.linked.contains(&node.id),
+                request.preferred_node.as_ref() != Some(&node.id),
+                node.name.clone(),
+            )
         });
         let hint = "`stead node status` lists the nodes; one in the default pool must be ready and eligible";
         let none = || Error::refused("no node can run the project", hint);
@@ -142,6 +185,7 @@ mod tests {
             volumes: from_value(json!([{ "Name": "data", "NodeID": "a" }])).unwrap(),
             current: None,
             tied: None,
+            linked: BTreeSet::new(),
         };
         let preferring =
             |id: &str| Request { preferred_node: Some(id.into()), ..Request::default() };

@@ -74,7 +74,8 @@ pub async fn locate<A: Api>(
     let options = options(last.unwrap_or_default(), project, request, &Choices::default())?;
     let conversion = converted(loaded, project, &options)?;
     let api = Namespace::new(api, &request.namespace);
-    Cluster::read(&api, &project.name, options.node).await?.select(request, &conversion.volumes)
+    let mut cluster = Cluster::read(&api, &project.name, options.node).await?;
+    cluster.place(&api, project, request, &conversion).await
 }
 
 /// Like [`plan`], with further choices.
@@ -117,8 +118,9 @@ async fn derive<A: Api>(
     let mut options = options(last, project, request, choices)?;
     let variables = variables::read(&api, &project.name).await?;
     options.stored = variables.iter().map(|(path, it)| (path.clone(), it.items.clone())).collect();
-    let cluster = Cluster::read(&api, &project.name, options.node.clone()).await?;
-    options.node = cluster.select(request, &converted(loaded, project, &options)?.volumes)?;
+    let mut cluster = Cluster::read(&api, &project.name, options.node.clone()).await?;
+    options.node =
+        cluster.place(&api, project, request, &converted(loaded, project, &options)?).await?;
     let has_files = request.directory.is_some();
     let (mut completed, notes) =
         super::images::complete(&api, project, old, &options, &cluster, has_files).await;
@@ -191,7 +193,7 @@ fn converted(loaded: &Loaded, project: &Project, options: &Options) -> Result<Co
         .map_err(|found| Error::Invalid([loaded.diagnostics.clone(), found].concat()))
 }
 
-async fn parse(api: &Namespace<'_>, conversion: &Conversion) -> Result<Value, Error> {
+pub(super) async fn parse(api: &Namespace<'_>, conversion: &Conversion) -> Result<Value, Error> {
     let source = json!({ "JobHCL": conversion.text });
     api.send(v1::parse_job().body(&source)).await.map_err(failed_to("parse the converted job"))
 }

@@ -1,12 +1,15 @@
 //! Decides which data and which instances must move together.
 //!
 //! An instance takes all its data along, and data that is written takes all its users along. Data
-//! that no task writes is only copied, so its other users stay.
+//! that no task writes is only copied, so its other users stay. An instance also takes along those
+//! that it can reach only on their node.
 //!
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+
+use stead_model::colocation::Links;
 
 use crate::feature::journal::{Instance, Item};
 
@@ -23,6 +26,7 @@ pub(crate) struct Use {
 pub(crate) struct User {
     pub instance: Instance,
     pub uses: Vec<Use>,
+    pub links: Links,
     /// The reason why it cannot move.
     pub obstacle: Option<String>,
     pub is_system: bool,
@@ -97,11 +101,14 @@ impl Survey {
                     let can_stay = user.is_system && !used.writes && item.volume().is_none();
                     before.items.contains(&used.item) && item.is_written && !can_stay
                 };
-                let is_sibling =
-                    |other: &usize| self.users[*other].instance.job == user.instance.job;
+                let is_partner = |other: &usize| {
+                    let other = &self.users[*other];
+                    (user.moves_with_job && other.instance.job == user.instance.job)
+                        || user.links.shared(&other.links).is_some()
+                };
                 if before.users.contains(&index)
                     || user.uses.iter().any(is_needed)
-                    || (user.moves_with_job && before.users.iter().any(is_sibling))
+                    || before.users.iter().any(is_partner)
                 {
                     selection.users.insert(index);
                     selection.items.extend(user.uses.iter().map(|used| used.item));
@@ -157,6 +164,7 @@ mod tests {
             users.push(User {
                 instance: Instance { job, group, index: 0, should_run: true, is_tied: false },
                 uses,
+                links: Links::default(),
                 obstacle: None,
                 is_system: false,
                 moves_with_job: false,

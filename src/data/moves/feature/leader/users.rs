@@ -6,13 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use stead_backup::local::inventory;
 use stead_backup::manifest::{self, JobRef, Status};
 use stead_model::bind_mount::bind_mounts;
+use stead_model::colocation::Links;
+use stead_model::endpoint::Endpoint;
 use stead_model::named_volume::Backing;
 use stead_model::volume_claim::{VolumeClaim, VolumeLocality};
 use stead_model::volume_use::VolumeUse;
 use stead_model::{
-    Allocation, DeploymentStatus, Job, JobKey, JobType, Node, NodeId, TaskGroup, project,
+    Allocation, DeploymentStatus, Job, JobKey, JobType, Node, NodeId, TaskGroup, host_data,
+    image_volume, job_meta, project,
 };
 use stead_state::State;
 
@@ -144,7 +148,7 @@ pub(crate) fn user(
         };
         uses.extend(item.map(|item| Use { item, writes: used.writes }));
     }
-    for name in stead_model::image_volume::of_instance(job, group, instance.index) {
+    for name in image_volume::of_instance(job, group, instance.index) {
         let is_it = |item: &Item| {
             item.volume().is_some_and(|it| it.namespace == job.namespace && it.name == name)
         };
@@ -167,9 +171,10 @@ pub(crate) fn user(
     Some(User {
         instance,
         uses,
+        links: Links::of(job, group),
         obstacle,
         is_system: is_system(job),
-        moves_with_job: is_named || project::is_project(job),
+        moves_with_job: is_named,
         needs_move: is_named && project::is_project(job),
     })
 }
@@ -227,4 +232,25 @@ pub(crate) fn stop_obstacle(state: &State, instance: &Instance) -> Option<String
         return None;
     };
     Some(reason.to_owned())
+}
+
+/// Returns whether a job may follow the automatic failover of others without a fencing lease. It
+/// then runs twice while its old node is cut off, so it must have no data and no address on a LAN.
+pub(crate) fn may_follow(state: &State, job: &Job) -> bool {
+    let is_stateless = |group: &TaskGroup| {
+        let exists = |name: String| state.host_volumes(&job.namespace).any(|it| it.name == name);
+        !host_data::is_unconfined(group)
+            && group.volumes.values().all(|it| it.read_only)
+            && VolumeUse::of_instance(job, group, 0).iter().all(|it| !it.writes)
+            && host_data::writable_paths(group).all(|it| inventory::is_system(Path::new(it)))
+            && !image_volume::of_instance(job, group, 0).any(exists)
+            && stead_model::cni::requested_addresses(group).is_empty()
+            && Endpoint::of(group).networks.values().all(|it| it.lan.is_none())
+    };
+    !job_meta::failover(job).is_set() && job.task_groups.iter().all(is_stateless)
+}
+
+/// Returns whether the jobs that must stay with `job` cannot fail over without a command.
+pub(crate) fn needs_command(state: &State, job: &Job) -> bool {
+    !stead_model::standby::is_automatic(job) && !may_follow(state, job)
 }

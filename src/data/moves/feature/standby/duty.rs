@@ -19,7 +19,7 @@ use crate::feature::leader::users::{self, Located};
 pub(super) enum Duty {
     /// Copies the data of this job at its interval.
     Refresh(JobKey),
-    /// The operation with this name is changing the data.
+    /// The operation with this name is changing the data, or another set is taking it over.
     Locked {
         holder: String,
         is_stuck: bool,
@@ -69,7 +69,8 @@ pub(super) fn has_left(state: &State, set: &Set, job: &Job) -> bool {
 
 /// Returns whether a failover to this copy would replace newer data on another node.
 pub(super) fn is_superseded(state: &State, set: &Set) -> bool {
-    let mut jobs = set.jobs.iter().filter_map(|key| state.job(key));
+    let keys = if set.copy.is_some() { set.copied_jobs() } else { set.jobs.clone() };
+    let mut jobs = keys.iter().filter_map(|key| state.job(key));
     set.is_retired || (set.failover.is_none() && jobs.any(|job| has_left(state, set, job)))
 }
 
@@ -137,13 +138,17 @@ fn may_return(state: &State, set: &Set) -> bool {
     has_data && set.copy.is_some() && state.job(&set.owner).is_none()
 }
 
-/// Returns whether another set has the data of `job` too, and takes precedence.
-fn is_duplicate(state: &State, set: &Set, job: &JobKey) -> bool {
-    Set::all(state).iter().any(|other| {
-        !other.is_retired
-            && other.source == set.source
-            && other.jobs.contains(job)
-            && (other.copy.is_some(), &other.id) > (set.copy.is_some(), &set.id)
+/// Returns the duty of a set if another one has the data of `job` too, and takes precedence. The
+/// copy stays until that of the other set has replaced it.
+fn as_duplicate(state: &State, set: &Set, job: &JobKey) -> Option<Duty> {
+    let rank = |it: &Set| (it.copied_jobs().len(), it.id.clone());
+    let mut sets = Set::all(state);
+    sets.retain(|it| !it.is_retired && it.source == set.source && it.jobs.contains(job));
+    let best = sets.into_iter().max_by_key(rank).filter(|it| rank(it) > rank(set))?;
+    Some(if (&set.copied_jobs() & &best.jobs).is_subset(&best.copied_jobs()) {
+        Duty::Unwanted
+    } else {
+        Duty::Locked { holder: format!("standby copy {}", best.id), is_stuck: false }
     })
 }
 
@@ -159,9 +164,14 @@ pub(super) fn of(state: &State, set: &Set) -> Duty {
         return Duty::Locked { holder: lease.holder(), is_stuck: lease.is_stuck };
     }
     let mut jobs = [&set.owner].into_iter().chain(&set.jobs).filter_map(|key| state.job(key));
-    match jobs.find(|job| Settings::of(job).is_some() && !has_left(state, set, job)) {
+    let job = jobs.find(|job| Settings::of(job).is_some() && !has_left(state, set, job));
+    if let Some(duty) =
+        job.filter(|_| is_source_up).and_then(|it| as_duplicate(state, set, &it.key()))
+    {
+        return duty;
+    }
+    match job {
         Some(_) if !is_source_up => Duty::SourceLost,
-        Some(job) if is_duplicate(state, set, &job.key()) => Duty::Unwanted,
         Some(job) if set.is_doubtful && job.stop => Duty::Doubtful,
         Some(job) if set.outdated.is_empty() && homes(state, job).is_empty() => Duty::Unwanted,
         Some(job) => Duty::Refresh(job.key()),

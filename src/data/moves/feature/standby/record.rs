@@ -16,6 +16,7 @@ use stead_sys::error::ErrorKind;
 
 use super::age::Taken;
 use crate::feature::journal::Journal;
+use crate::feature::leader::users::needs_command;
 
 /// Number of attempts of a check-and-set.
 const MAX_ATTEMPTS: usize = 16;
@@ -26,7 +27,7 @@ pub(crate) struct Set {
     pub id: String,
     /// The job from which the selection starts.
     pub owner: JobKey,
-    /// The jobs that use the data, including the owner.
+    /// The jobs that must stay on one node, including the owner.
     pub jobs: BTreeSet<JobKey>,
     pub source: NodeId,
     pub source_name: String,
@@ -111,7 +112,15 @@ impl Set {
     /// Returns the sets of a job, one for each node on which it has data.
     pub(crate) fn of_job(state: &State, job: &JobKey) -> Vec<Self> {
         let own = Self::all(state).into_iter().filter(|set| set.jobs.contains(job));
-        own.filter(|set| !super::duty::is_superseded(state, set)).collect()
+        let mut own: Vec<_> = own.filter(|set| !super::duty::is_superseded(state, set)).collect();
+        // While two sets merge, only one of them may have the job's data.
+        own.sort_by_key(|set| !set.copied_jobs().contains(job));
+        own
+    }
+
+    /// Returns the jobs that a failover would start.
+    pub(super) fn copied_jobs(&self) -> BTreeSet<JobKey> {
+        self.copy.iter().flat_map(|copy| copy.plan.jobs()).collect()
     }
 
     /// Changes the stored record with a check-and-set, and returns the result. `change` may be
@@ -157,11 +166,11 @@ impl Set {
         self.jobs.iter().filter_map(|key| Settings::of(state.job(key)?)).collect()
     }
 
-    /// Returns whether every job is fenced, so that a failover needs no command.
+    /// Returns whether every job with data is fenced, so that a failover needs no command.
     pub(crate) fn is_automatic(&self, state: &State) -> bool {
-        let mut jobs = self.jobs.iter().filter_map(|key| state.job(key)).peekable();
-        jobs.peek().is_some()
-            && jobs.all(|job| standby::is_automatic(job))
+        let jobs = || self.jobs.iter().filter_map(|key| state.job(key));
+        jobs().any(|job| standby::is_automatic(job))
+            && !jobs().any(|job| needs_command(state, job))
             && !super::duty::is_superseded(state, self)
     }
 

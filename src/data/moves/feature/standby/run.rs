@@ -7,7 +7,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
-use stead_model::{AllocId, ClientStatus, Index, NodeId, NodeStatus};
+use stead_model::{AllocId, ClientStatus, Index, JobKey, NodeId, NodeStatus, colocation};
 use stead_state::records::RECORD_TOPIC;
 use stead_state::{JobClass, State, Table, Topic};
 use stead_sys::backoff::Backoff;
@@ -105,6 +105,8 @@ struct Occasion {
     is_deploying: bool,
     versions: Vec<Option<Index>>,
     running: Vec<AllocId>,
+    /// The other jobs on the source that must stay with those of the set.
+    linked: BTreeSet<JobKey>,
     /// With whether each is eligible.
     nodes: Vec<(NodeId, NodeStatus, bool)>,
 }
@@ -118,6 +120,12 @@ impl Occasion {
                 state.allocs_by_job(key).filter(|it| it.client_status == ClientStatus::Running);
             running.extend(allocs.map(|alloc| alloc.id.clone()));
         }
+        let neighbours = state.allocs_by_node_non_terminal(&set.source);
+        let mut linked: BTreeSet<JobKey> = neighbours.map(|alloc| alloc.job_key()).collect();
+        linked.retain(|key| {
+            let mut pairs = set.jobs.iter().filter_map(|own| state.job(own).zip(state.job(key)));
+            !set.jobs.contains(key) && pairs.any(|(own, it)| colocation::shared(own, it).is_some())
+        });
         Some(Self {
             duty: duty::of(state, &set),
             epoch: set.epoch,
@@ -125,6 +133,7 @@ impl Occasion {
             is_deploying: choice::is_deploying(state, &set),
             versions: refresh::versions(state, &set),
             running,
+            linked,
             nodes: state.nodes().map(|it| (it.id.clone(), it.status, it.is_ready())).collect(),
         })
     }

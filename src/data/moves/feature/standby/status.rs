@@ -8,7 +8,6 @@ use stead_alert::{Alert, Event, job_subject};
 use stead_feature::Store;
 use stead_http::feature_api::FeatureRequest;
 use stead_model::JobKey;
-use stead_model::standby::is_automatic;
 use stead_operation::Lease;
 use stead_state::State;
 use stead_state::records::RECORD_TOPIC;
@@ -20,6 +19,7 @@ use super::record::Set;
 use super::run::until;
 use crate::feature::Moves;
 use crate::feature::journal::Journal;
+use crate::feature::leader::users::needs_command;
 
 /// A copy is stale when it is older than two intervals and this time.
 const STALE_MARGIN: Duration = Duration::from_mins(1);
@@ -81,7 +81,8 @@ pub(super) async fn view(cx: &Moves, store: &Store, set: &Set) -> Standby {
 
 /// Returns a warning if one job prevents the automatic failover that another requests.
 fn unfenced(state: &State, set: &Set) -> Option<String> {
-    let job = set.jobs.iter().filter_map(|key| state.job(key)).find(|job| !is_automatic(job))?;
+    let job =
+        set.jobs.iter().filter_map(|key| state.job(key)).find(|job| needs_command(state, job))?;
     let is_visible = *job.namespace == *set.owner.namespace;
     let name = if is_visible {
         format!("job {}", job.id)
@@ -90,7 +91,8 @@ fn unfenced(state: &State, set: &Set) -> Option<String> {
     };
     set.settings(state).iter().any(|it| it.is_automatic).then(|| {
         format!(
-            "the failover is manual, because {name} uses the same data without automatic failover"
+            "the failover is manual, because {name} uses the same data or network without \
+             automatic failover"
         )
     })
 }
