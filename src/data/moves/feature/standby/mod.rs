@@ -13,6 +13,7 @@ pub(super) mod age;
 mod choice;
 pub(super) mod duty;
 pub(super) mod images;
+pub(super) mod listing;
 pub(super) mod record;
 mod refresh;
 pub(super) mod retire;

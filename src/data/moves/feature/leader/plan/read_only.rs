@@ -64,11 +64,13 @@ pub(super) fn warning(
         return None;
     };
     let item = selected.survey.item(index);
-    if item.is_written || there.is_empty || is_same(here, there) {
+    // A version that is replaced goes to the trash, so only a known difference needs a warning.
+    let is_unknown = here.digest.is_none() && there.digest.is_none();
+    if item.is_written || (is_copied && is_unknown) || there.is_empty || is_same(here, there) {
         return None;
     }
     let (name, from, to) = (&item.name, &selected.node.name, &node.name);
-    let differs = if here.digest.is_some() { "differs" } else { "may differ" };
+    let differs = if here.is_file && here.digest.is_some() { "differs" } else { "may differ" };
     Some(if is_copied {
         format!(
             "{name} {differs} on {to}, and the version of {from} will replace it; if you have \
