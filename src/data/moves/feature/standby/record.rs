@@ -59,6 +59,10 @@ pub(crate) struct Set {
     pub is_doubtful: bool,
     /// Whether the record remains only until its holders have moved their copies to the trash.
     pub is_retired: bool,
+    /// Whether the standby has reported that it lacks `copy`, as after its host was rebuilt. The
+    /// record stays, because the disk with the copy may return.
+    #[serde(default)]
+    pub is_missing: bool,
 }
 
 /// A complete copy.
@@ -98,6 +102,7 @@ impl Set {
             blocker: String::new(),
             is_doubtful: false,
             is_retired: false,
+            is_missing: false,
         }
     }
 

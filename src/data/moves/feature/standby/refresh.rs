@@ -111,12 +111,25 @@ pub(super) async fn refresh(
     let record = |it: &mut Set| {
         (it.copy, it.next, it.is_doubtful) = (Some(copy.clone()), None, false);
         (it.error, it.blocker) = (String::new(), blocker.clone());
+        it.is_missing = false;
         it.preferred.take_if(|node| *node == target);
     };
     let set = edit(store, &set, record).await?;
     let standby = Remote { cx, store, node: &target, move_id: &set.id };
     promptly(&copy.plan.view.to, images::commit(standby, &set, &used).boxed()).await?;
     retire::clear_holders(cx, store, &set).await
+}
+
+/// Records whether the standby still has the copy.
+pub(super) async fn verify(cx: &Moves, store: &Store, set: &Set) -> NodeApiResult<()> {
+    let copy = set.copy.as_ref().filter(|it| duty::is_up(&store.0.state(), &it.plan.target));
+    let Some(Replica { plan, .. }) = copy else { return Ok(()) };
+    let nodes = replica::Set { cx, store, id: &set.id };
+    let is_missing = promptly(&plan.view.to, nodes.describe(&plan.target)).await?.is_none();
+    if is_missing != set.is_missing {
+        edit(store, set, |it| it.is_missing = is_missing).await?;
+    }
+    Ok(())
 }
 
 /// Copies the last writes of jobs that are gone, if the plan of the copy still describes their data.

@@ -205,6 +205,8 @@ async fn perform(
                 () = until(store, &TOPICS, is_settled) => {}
                 () = tokio::time::sleep(HANDOVER_TIMEOUT) => {}
             }
+            // If the standby fails, the refresh reports that or chooses another.
+            drop(refresh::verify(cx, store, set).boxed().await);
             refresh::refresh(cx, store, set.clone(), owner, history).boxed().await
         }
         Duty::Locked { is_stuck: true, .. } if !set.is_doubtful => {
@@ -213,7 +215,8 @@ async fn perform(
         Duty::Paused => refresh::finish(cx, store, set).boxed().await,
         Duty::Unwanted => retire::unwanted(cx, store, set).boxed().await,
         Duty::Retired => retire::clear_holders(cx, store, set).boxed().await,
-        Duty::Locked { .. } | Duty::Doubtful | Duty::SourceLost | Duty::FailingOver => Ok(()),
+        Duty::Locked { .. } | Duty::FailingOver => Ok(()),
+        Duty::Doubtful | Duty::SourceLost => refresh::verify(cx, store, set).boxed().await,
     }
 }
 

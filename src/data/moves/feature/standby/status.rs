@@ -50,7 +50,10 @@ async fn views(cx: &Moves, store: &Store, mut sets: Vec<Set>) -> Vec<Standby> {
 }
 
 pub(super) async fn view(cx: &Moves, store: &Store, set: &Set) -> Standby {
-    let age = match &set.copy {
+    // Only a node that is up confirms its copy. A restored cluster has the record without the data.
+    let is_confirmed =
+        !set.is_missing && set.standby().is_some_and(|it| duty::is_up(&store.0.state(), it));
+    let age = match set.copy.as_ref().filter(|_| is_confirmed) {
         Some(copy) => Some(age::of(cx, store, copy).await),
         None => None,
     };
@@ -106,7 +109,7 @@ fn assess(state: &State, set: &Set, age: Option<Age>) -> (&'static str, String) 
         }
         Duty::Unwanted if !set.error.is_empty() => return (Standby::KEPT, set.error.clone()),
         Duty::Paused | Duty::Unwanted | Duty::Retired => return (Standby::PAUSED, String::new()),
-        Duty::Locked { holder, is_stuck: false } if age.is_none() => {
+        Duty::Locked { holder, is_stuck: false } if set.copy.is_none() => {
             return (Standby::PENDING, format!("waiting for {holder}"));
         }
         Duty::Locked { holder, .. } => format!("waiting for {holder}"),
@@ -116,6 +119,10 @@ fn assess(state: &State, set: &Set, age: Option<Age>) -> (&'static str, String) 
         }
         Duty::Refresh(_) => set.error.clone(),
     };
+    if let Some(copy) = set.copy.as_ref().filter(|it| !duty::is_up(state, &it.plan.target)) {
+        let down = format!("node {} is down", copy.plan.view.to);
+        return (Standby::UNAVAILABLE, if error.is_empty() { down } else { error });
+    }
     let Some((copy, age)) = set.copy.as_ref().zip(age) else {
         return (if error.is_empty() { Standby::PENDING } else { Standby::UNAVAILABLE }, error);
     };
@@ -125,10 +132,7 @@ fn assess(state: &State, set: &Set, age: Option<Age>) -> (&'static str, String) 
         }
         _ => error,
     };
-    if !duty::is_up(state, &copy.plan.target) {
-        let down = format!("node {} is down", copy.plan.view.to);
-        (Standby::UNAVAILABLE, if error.is_empty() { down } else { error })
-    } else if age.duration > duty::interval(state, set) * 2 + STALE_MARGIN {
+    if age.duration > duty::interval(state, set) * 2 + STALE_MARGIN {
         let slow = "the pass takes longer than the interval";
         (Standby::STALE, if error.is_empty() { slow.to_owned() } else { error })
     } else if !set.blocker.is_empty() {
@@ -160,7 +164,7 @@ fn alert(copy: &Standby) -> Alert {
         status => format!("The standby copy of {job} is {status}"),
     };
     let age = copy.age().map_or_else(
-        || "No copy exists.".to_owned(),
+        || "No copy is available.".to_owned(),
         |age| format!("The copy on {} is {age} old.", copy.node),
     );
     let subject = format!("{SUBJECT_PREFIX}{job} from {}", copy.source);
