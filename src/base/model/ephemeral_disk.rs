@@ -50,6 +50,18 @@ pub struct Source {
     pub is_reachable: bool,
 }
 
+/// A [`Source`] as the servers send it.
+#[doc(hidden)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct DatedSource {
+    /// The part that 0.3.0 knows.
+    #[serde(flatten)]
+    pub source: Source,
+    /// Nanoseconds since the instance left that node, unless a move has brought its data along.
+    #[serde(default)]
+    pub left_nanos: Option<i64>,
+}
+
 /// A call from the successor's node to the leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum ServerCall {

@@ -285,6 +285,26 @@ fn a_drained_service_waits_for_the_data_of_its_bind_mount() {
 }
 
 #[test]
+fn an_empty_bind_directory_on_the_next_node_is_not_the_data() {
+    let config = format!(
+        "{NO_MESH}plugin \"docker\" {{\nconfig {{\nvolumes {{\nenabled = true\n}}\n}}\n}}\n"
+    );
+    let Some(lab) = Nodes::start(STEAD, 2, &config) else { return };
+    let (server, root) = (lab.server(), lab.server().dir().join("binds"));
+    let new = root.join(lab.name(1));
+    fs::create_dir_all(&new).unwrap();
+    let bind = format!("volumes = [\"{}/${{node.unique.name}}:/data\"]", root.display());
+    run_on(&lab, 0, &job("db", "", &bind, "", WRITER));
+    server.ok(&["node", "drain", "-self", "-enable", "-force", "-yes", "-detach"]);
+    server.watch("/v1/job/db/allocations", "the task waits for its data", |allocs| {
+        allocs.to_string().contains("is empty, and the task last ran on").then_some(())
+    });
+    assert!(!new.join("rows").exists());
+    server.namespace.sh(&format!("touch {}", new.display()));
+    assert_eq!(node_of(&lab, "db"), 1);
+}
+
+#[test]
 fn a_job_leaves_the_files_of_its_image_but_not_what_it_saves_when_it_stops() {
     let Some(lab) = Nodes::start(STEAD, 2, NO_MESH) else { return };
     let settings = serde_json::json!({"Volumes": {"/bin": {}}});

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use stead_model::bind_mount::bind_mounts;
-use stead_model::ephemeral_disk::{ServerCall, Source, is_sticky, predecessors};
+use stead_model::ephemeral_disk::{DatedSource, ServerCall, Source, is_sticky, predecessors};
 use stead_model::volume_call::encode;
+use stead_model::volume_claim::VolumeClaim;
 use stead_model::{AllocId, Allocation, NodeId, NodeStatus, Task};
 use stead_scheduler::release::Release;
 use stead_state::State;
@@ -29,7 +30,9 @@ impl Server {
             }
             ServerCall::Forward { alloc, call } => {
                 let sources = self.disk_sources(node, &alloc, false)?;
-                let Some(source) = sources.iter().find(|one| one.alloc == call.source) else {
+                let Some(DatedSource { source, .. }) =
+                    sources.iter().find(|one| one.source.alloc == call.source)
+                else {
                     let (alloc, source) = (alloc.short(), call.source.short());
                     let text = format!("alloc {alloc} does not replace alloc {source}");
                     return Err(ServerError::Denied(text));
@@ -45,22 +48,30 @@ impl Server {
         node: &NodeId,
         id: &AllocId,
         binds: bool,
-    ) -> Result<Vec<Source>, ServerError> {
+    ) -> Result<Vec<DatedSource>, ServerError> {
         let state = self.state();
         let alloc = state.alloc(id).filter(|alloc| alloc.node_id == *node && !alloc.is_terminal());
         let Some(alloc) = alloc else {
             return Err(ServerError::Denied(format!("alloc {} has been stopped", id.short())));
         };
+        let was_moved = self.volume_claims(&alloc.job_key()).iter().any(|it| {
+            it.volume == VolumeClaim::MOVED && it.node_id == *node && it.group == alloc.task_group
+        });
         let source = |previous: &Allocation| {
             let is_reachable = state.node(&previous.node_id).is_some_and(|node| {
                 !matches!(node.status, NodeStatus::Down | NodeStatus::Disconnected)
                     && !Release::V0_2.is_after_node(node)
             });
-            Source {
+            let source = Source {
                 alloc: previous.id.clone(),
                 node: previous.node_id.clone(),
                 node_name: previous.node_name.clone(),
                 is_reachable,
+            };
+            let left = previous.modify_time.min(alloc.create_time);
+            DatedSource {
+                source,
+                left_nanos: (!was_moved).then(|| crate::now().0.saturating_sub(left.0)),
             }
         };
         if binds && !alloc.group().is_some_and(is_sticky) {

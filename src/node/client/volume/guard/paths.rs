@@ -32,12 +32,13 @@ struct Record {
 /// Returns the key of the task's record. The runs of a periodic or parameterized job have none.
 fn key(task_ref: TaskRef<'_>) -> Option<String> {
     let TaskRef { alloc, job, task, .. } = task_ref;
-    let creates = bind_mounts(task.config.as_ref()?).iter().any(|bind| bind.creates_source);
-    (creates && job.parent_id.is_empty())
+    let is_guarded =
+        bind_mounts(task.config.as_ref()?).iter().any(|it| it.creates_source || !it.read_only);
+    (is_guarded && job.parent_id.is_empty())
         .then(|| format!("{}/{}/{}", alloc.namespace, alloc.name, task.name))
 }
 
-/// Whether the task can create sources, and has not yet started in its allocation.
+/// Whether the task can create or write sources, and has not yet started in its allocation.
 pub(super) fn is_first_start(journal: &Journal, task_ref: TaskRef<'_>) -> bool {
     let Some(key) = key(task_ref) else { return false };
     let record: Option<Record> = journal.record(KIND, &key);
