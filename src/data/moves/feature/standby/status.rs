@@ -102,6 +102,9 @@ fn unfenced(state: &State, set: &Set) -> Option<String> {
 
 /// Returns the status, and its cause.
 fn assess(state: &State, set: &Set, age: Option<Age>) -> (&'static str, String) {
+    if let Some(text) = crate::feature::fence::explain(state, set) {
+        return (Standby::SOURCE_LOST, text);
+    }
     let error = match duty::of(state, set) {
         Duty::FailingOver => return (Standby::FAILING_OVER, String::new()),
         Duty::SourceLost => {
@@ -154,7 +157,7 @@ fn is_complete(state: &State, set: &Set, plan: &Journal) -> bool {
     })
 }
 
-/// Omits the error, which can quote a file name or a registry's response.
+/// Omits the error of a pass, which can quote a file name or a registry's response.
 fn alert(copy: &Standby) -> Alert {
     let job = job_subject(&copy.namespace, &copy.job);
     let title = match copy.status.as_str() {
@@ -167,6 +170,11 @@ fn alert(copy: &Standby) -> Alert {
         || "No copy is available.".to_owned(),
         |age| format!("The copy on {} is {age} old.", copy.node),
     );
+    let age = if copy.status == Standby::SOURCE_LOST {
+        format!("{age}\nCause: {}.", copy.error)
+    } else {
+        age
+    };
     let subject = format!("{SUBJECT_PREFIX}{job} from {}", copy.source);
     Alert::new(Event::BackupMissing, &subject, &title, &format!("{age}\nhint: {}", copy.hint()))
 }

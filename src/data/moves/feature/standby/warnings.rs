@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stead_model::bind_mount::bind_mounts;
 use stead_model::named_volume::Backing;
-use stead_model::standby::{KEYS, STANDBY_META, Settings, is_automatic};
+use stead_model::standby::{ALL_KEYS, STANDBY_META, Settings, is_automatic};
 use stead_model::volume_use::VolumeUse;
 use stead_model::{Job, NodeId, TaskGroup, colocation, job_meta, project};
 use stead_state::State;
@@ -20,12 +20,12 @@ use crate::feature::leader::{constraints, users};
 pub(crate) fn of(job: &Job, state: Option<&State>, voters: Option<usize>) -> Vec<String> {
     let mut found = Vec::new();
     for key in job.meta.keys() {
-        if KEYS.iter().any(|it| it.0 == key) {
+        if ALL_KEYS.iter().any(|it| it.0 == key) {
             if !job_meta::standby(job).is_set() {
                 found.push(format!("{key} has no effect without {STANDBY_META}"));
             }
-        } else if KEYS.iter().any(|it| key.starts_with(it.0)) {
-            let known = KEYS.map(|it| it.0).join(", ");
+        } else if ALL_KEYS.iter().any(|it| key.starts_with(it.0)) {
+            let known = ALL_KEYS.map(|it| it.0).join(", ");
             found.push(format!("unknown meta key `{}`: expected one of {known}", excerpt(key)));
         }
     }
@@ -56,8 +56,9 @@ pub(crate) fn of(job: &Job, state: Option<&State>, voters: Option<usize>) -> Vec
     found.extend(of_nodes(job, &settings, state));
     if settings.is_automatic && voters.is_some_and(|count| count < 3) {
         found.push(
-            "automatic failover stops the job whenever the cluster has no leader, and this cluster \
-             has none while one server is down; hint: grow it to three servers, or use manual failover"
+            "this cluster has no leader while one server is down, which stops a job with automatic \
+             failover; on the only voter's own node, it neither stops nor fails over; hint: grow it \
+             to three servers, or use manual failover"
                 .to_owned(),
         );
     }
