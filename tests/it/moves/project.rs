@@ -196,3 +196,35 @@ fn a_spare_compose_file_on_a_lost_node_does_not_block_a_restore() {
     lab.sh("server1", "echo partial >/srv/site/files/file; stead backup run || true");
     restore("partial\n");
 }
+
+#[test]
+fn a_standby_is_current_only_while_the_project_would_start_there() {
+    if !require_root() {
+        return;
+    }
+    // This source must exist, and only the copy brings it.
+    let mounts = r#"state:/state", {type: bind, source: /srv/pages, target: /pages, read_only: true, bind: {create_host_path: false}}"#;
+    let lab = with_standby(&PROJECT.replace("state:/state\"", mounts));
+    let allow = r#"echo 'plugin "docker" { config { allow_privileged = true } }' >/etc/stead/docker.hcl
+        systemctl restart stead"#;
+    lab.sh("server1", allow);
+    lab.sh("server1", "sed -i 's/^    image:/    privileged: true\\n&/' /srv/site/compose.yaml");
+    lab.wait_for("server1", "cd /srv/site; stead compose up -detach -yes");
+    lab.wait_for("server1", "stead job standby | grep -w blocked");
+    for command in ["failover -yes site", "move site server9"] {
+        lab.wait_for(
+            "server1",
+            &format!("(stead job {command} 2>&1 || true) | grep allow_privileged"),
+        );
+    }
+    lab.sh("server1", "stead job standby | grep 'server1 *server9'");
+    lab.sh("server9", allow);
+    await_standby(&lab);
+    lab.sh("server1", "stead job failover -yes site");
+
+    await_standby(&lab);
+    let status = lab.sh("server1", "stead job standby");
+    assert!(!status.contains("differ"), "{status}");
+    lab.sh("server1", "echo edited >/srv/pages/index");
+    lab.wait_for("server1", "stead job standby | grep '/srv/pages may differ'");
+}

@@ -246,6 +246,79 @@ fn jobs_that_share_a_volume_share_one_copy_which_is_automatic_only_if_both_are()
     assert_ne!(lab.server().alloc_with("app", "running"), unfenced);
 }
 
+/// Deploys a project in the external `network`, and returns the warnings.
+fn up(lab: &Nodes, name: &str, top: &str, network: &str, flags: &[&str]) -> String {
+    let volumes = if name == "front" { "" } else { "'data:/data'" };
+    let text = format!(
+        "name: {name}\n{top}\nservices:\n  {name}: {{image: 'web:1', stop_signal: SIGKILL, \
+         entrypoint: [/bin/busybox, sleep, '999'], networks: [{network}], volumes: [{volumes}]}}\n\
+         volumes: {{data: }}\nnetworks: {{{network}: {{external: true}}}}\n"
+    );
+    let file = lab.server().job(&format!("{name}.yaml"), &text);
+    let output = lab.server().cli(&[&["compose", "up", "-d", "-f", &file], flags].concat());
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(output.status.success(), "{printed}");
+    printed
+}
+
+#[test]
+fn jobs_of_a_shared_network_are_placed_copied_failed_over_and_moved_together() {
+    let Some(mut lab) = Nodes::start(STEAD, 3, NO_MESH) else { return };
+    let manual = "x-stead-standby: true\nx-stead-standby-interval: 1h";
+    let (automatic, source) = (format!("{manual}\nx-stead-failover: auto"), lab.name(1));
+    up(&lab, "db", &automatic, "back", &["-node", &source]);
+    await_status(&lab, "current");
+    up(&lab, "app", manual, "other", &["-node", &source]);
+    lab.server().watch("/v1/standby", "each has a copy", |all| {
+        (all[0]["Status"] == "current" && all[1]["Status"] == "current").then_some(())
+    });
+    let printed = up(&lab, "app", manual, "back", &[]);
+    assert!(printed.contains("the failover of job db is manual"), "{printed}");
+    let copy = await_status(&lab, "current");
+    assert_eq!((&copy["Jobs"], &copy["IsAutomatic"]), (&json!(["app", "db"]), &json!(false)));
+
+    up(&lab, "app", &automatic, "back", &[]);
+    up(&lab, "front", "", "back", &[]);
+    let plain = job(
+        "plain",
+        "meta {\nstead_networks = \"back\"\n}",
+        "",
+        "kill_signal = \"SIGKILL\"",
+        SCRIPT,
+    );
+    lab.server().ok(&["job", "run", &lab.server().job("plain.hcl", &plain)]);
+    let jobs = ["app", "db", "front", "plain"];
+    let copy = await_copy(&lab, "it has all jobs", |it| {
+        it["Jobs"] == json!(jobs) && it["Status"] == "current"
+    });
+    assert_eq!(copy["IsAutomatic"], true);
+    let standby = if copy["Node"] == lab.name(0) { 0 } else { 2 };
+    lab.nodes[1].kill();
+    for status in ["running", "succeeded"] {
+        lab.server().watch("/v1/failovers", status, |it| (it[0]["Status"] == status).then_some(()));
+    }
+    assert_eq!(jobs.map(|job| node_of(&lab, job)), [standby; 4]);
+    eventually("the jobs have moved", || {
+        lab.server()
+            .cli(&["job", "move", "db", &lab.name(2 - standby)])
+            .status
+            .success()
+            .then_some(())
+    });
+    assert_eq!(jobs.map(|job| node_of(&lab, job)), [2 - standby; 4]);
+}
+
+#[test]
+fn a_copy_that_its_node_has_lost_has_no_age() {
+    let Some(mut lab) = start(2, 1) else { return };
+    lab.nodes[1].kill();
+    assert!(await_status(&lab, "source-lost")["AgeMillis"].is_u64());
+    lab.nodes[0].kill();
+    fs::remove_dir_all(lab.nodes[0].dir().join("data/client/standby")).unwrap();
+    lab.nodes[0].launch();
+    await_copy(&lab, "it has no age", |it| it["AgeMillis"].is_null());
+}
+
 #[test]
 fn the_last_write_of_a_purged_job_is_copied() {
     let Some(lab) = start(2, 0) else { return };
