@@ -159,7 +159,10 @@ pub(super) async fn check_complete(
             "a failover without a loss is not possible: {reason}; -from-copy uses the last copy instead"
         ))
     };
-    if let Some(reason) = plan.instances.iter().find_map(|it| users::stop_obstacle(&state, it)) {
+    // The deployment of a failover that has not succeeded must not block the way back.
+    let is_return = Entry::is_unproven(&state, &set.id);
+    let obstacle = plan.instances.iter().find_map(|it| users::stop_obstacle(&state, it));
+    if let Some(reason) = obstacle.filter(|_| !is_return) {
         return Err(refusal(&reason));
     }
     let target = state.node(&plan.target).ok_or_else(|| conflict("the standby was removed"))?;
@@ -172,8 +175,8 @@ pub(super) async fn check_complete(
             "the jobs or their volumes have changed since the last copy; hint: see `stead job standby`",
         ));
     }
-    if blocker.is_empty() {
-        plan::check_start(cx, store, &current).await
+    if blocker.is_empty() || is_return {
+        check_target(cx, store, &current).await
     } else {
         Err(conflict(blocker))
     }
