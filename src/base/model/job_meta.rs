@@ -187,6 +187,8 @@ keys! {
     STANDBY_INTERVAL_META = "stead_standby_interval", standby_interval(job);
     /// `manual` or `auto`.
     FAILOVER_META = "stead_failover", failover(job);
+    /// The time for which an automatic failover waits for a node that was stopped cleanly.
+    FAILOVER_WAIT_META = "stead_failover_wait", failover_wait(job);
 
     /// With `false`, two versions never run at once.
     OVERLAP_META = "stead_update_overlap", overlap(job, group) -> bool = flag;

@@ -42,6 +42,8 @@ pub mod evaluation;
 pub mod event;
 pub mod exposure;
 pub mod fault;
+#[doc(hidden)]
+pub mod fencing;
 pub mod fixed_address;
 pub mod gauge;
 pub mod glob;

@@ -103,6 +103,7 @@ impl Node {
         self.status == NodeStatus::Ready
             && self.drain_strategy.is_none()
             && self.scheduling_eligibility == Eligibility::Eligible
+            && !crate::fencing::is_broken(self)
     }
 
     /// Returns the events in a newer registration of this node that are not recorded yet.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::job_meta::FAILOVER_WAIT_META;
 pub use crate::job_meta::{FAILOVER_META, STANDBY_INTERVAL_META as INTERVAL_META, STANDBY_META};
 use crate::{Job, JobType, Nanos, duration, project};
 
@@ -14,10 +15,18 @@ pub const KEYS: [(&str, &str); 3] = [
     (FAILOVER_META, "x-stead-failover"),
 ];
 
+/// [`KEYS`], and the keys of later releases.
+#[doc(hidden)]
+pub const ALL_KEYS: [(&str, &str); 4] =
+    [KEYS[0], KEYS[1], KEYS[2], (FAILOVER_WAIT_META, "x-stead-failover-wait")];
+
 /// The interval of a job that sets none.
 pub const DEFAULT_INTERVAL: Nanos = Nanos::from_secs(60);
 const MIN_INTERVAL: Nanos = Nanos::from_secs(1);
 const MAX_INTERVAL: Nanos = Nanos::from_secs(24 * 3600);
+const DEFAULT_WAIT: Nanos = Nanos::from_secs(600);
+/// Longer than a fencing lease, so that no task accepts writes whose loss is certain.
+const MIN_WAIT: Nanos = Nanos::from_secs(30);
 const MAX_NODE_BYTES: usize = 255;
 /// Number of characters of a value that an error quotes.
 const QUOTED_CHARS: usize = 40;
@@ -32,6 +41,8 @@ pub struct Settings {
     pub interval: Nanos,
     /// Whether the job is fenced, and fails over without a command.
     pub is_automatic: bool,
+    /// Time for which a node that was stopped cleanly is waited for.
+    pub wait: Nanos,
 }
 
 /// A setting with an invalid value.
@@ -53,6 +64,13 @@ impl Settings {
         else {
             return Err(Invalid { key: INTERVAL_META, expected: "a duration from `1s` to `24h`" });
         };
+        let wait = get(FAILOVER_WAIT_META).map_or(Ok(DEFAULT_WAIT), duration::parse).ok();
+        let Some(wait) = wait.filter(|it| (MIN_WAIT..=MAX_INTERVAL).contains(it)) else {
+            return Err(Invalid {
+                key: FAILOVER_WAIT_META,
+                expected: "a duration from `30s` to `24h`",
+            });
+        };
         let is_automatic = match get(FAILOVER_META) {
             None | Some("manual") => false,
             Some("auto") => true,
@@ -72,7 +90,7 @@ impl Settings {
                 return Err(Invalid { key: STANDBY_META, expected });
             }
         };
-        Ok(Some(Self { node, interval, is_automatic }))
+        Ok(Some(Self { node, interval, is_automatic, wait }))
     }
 
     /// Returns the valid settings of a job that requests a copy. The runs of a periodic job and
@@ -91,7 +109,8 @@ pub fn is_automatic(job: &Job) -> bool {
 /// Returns whether a task keeps running when this `meta` entry changes. Only a new allocation is
 /// fenced, so automatic failover replaces it.
 pub fn is_live_meta(key: &str, value: &str) -> bool {
-    key == STANDBY_META || key == INTERVAL_META || (key == FAILOVER_META && value == "manual")
+    [STANDBY_META, INTERVAL_META, FAILOVER_WAIT_META].contains(&key)
+        || (key == FAILOVER_META && value == "manual")
 }
 
 /// Returns the reasons to refuse a job.
@@ -112,7 +131,7 @@ pub fn errors(job: &Job) -> Vec<String> {
         let has = |key: &&str| {
             group.meta.contains_key(*key) || group.tasks.iter().any(|it| it.meta.contains_key(*key))
         };
-        errors.extend(KEYS.into_iter().map(|(key, _)| key).filter(has).map(|key| {
+        errors.extend(ALL_KEYS.into_iter().map(|(key, _)| key).filter(has).map(|key| {
             format!(
                 "group \"{}\": {key} applies to a whole job; hint: move it to the job's `meta`",
                 group.name
@@ -146,10 +165,15 @@ mod tests {
     #[test]
     fn the_defaults_are_any_node_every_minute_and_manual() {
         let parse = |values| Settings::parse(&meta(values)).unwrap();
-        let default = Settings { node: None, interval: DEFAULT_INTERVAL, is_automatic: false };
+        let default = Settings {
+            node: None,
+            interval: DEFAULT_INTERVAL,
+            is_automatic: false,
+            wait: DEFAULT_WAIT,
+        };
         assert_eq!(parse(["true", "-", "-"]), Some(default));
         let (node, interval) = (Some("b".to_owned()), Nanos::from_secs(90));
-        let named = Settings { node, interval, is_automatic: true };
+        let named = Settings { node, interval, is_automatic: true, wait: DEFAULT_WAIT };
         assert_eq!(parse(["b", "1m30s", "auto"]), Some(named));
         assert_eq!(parse(["false", "5m", "manual"]), None);
     }
@@ -167,6 +191,19 @@ mod tests {
             (["-", "-", "auto"], FAILOVER_META),
         ] {
             assert_eq!(Settings::parse(&meta(values)).unwrap_err().key, key, "{values:?}");
+        }
+    }
+
+    #[test]
+    fn the_wait_outlasts_a_lease() {
+        let wait = |text: &str| {
+            let meta = [(STANDBY_META, "true"), (FAILOVER_WAIT_META, text)];
+            Settings::parse(&meta.map(|(key, it)| (key.to_owned(), it.to_owned())).into())
+                .map(|it| it.unwrap().wait)
+        };
+        assert_eq!(wait("1h"), Ok(Nanos::from_secs(3600)));
+        for text in ["29s", "25h", "", "-1m", "never"] {
+            assert_eq!(wait(text).unwrap_err().key, FAILOVER_WAIT_META);
         }
     }
 }

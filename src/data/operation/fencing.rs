@@ -13,14 +13,14 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use stead_model::NodeId;
 
 /// Time from the sending of a granted request until the tasks are killed.
-pub const LEASE: Duration = Duration::from_secs(20);
+pub const LEASE: Duration = stead_model::fencing::LEASE;
 /// Time between a node's requests.
 pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 /// Covers [`LEASE`] if the node's clock is 10 % slow and the leader's 10 % fast, and over a second
@@ -61,19 +61,21 @@ pub struct Ledger {
     start: Moment,
     last_poll: Moment,
     requests: BTreeMap<NodeId, Moment>,
+    /// The nodes whose silence had a known cause at the last poll.
+    excused: BTreeSet<NodeId>,
 }
 
 impl Ledger {
     /// `now` is any time after the election.
     pub fn new(now: Duration) -> Self {
         let start = Moment { at: now, served: Duration::ZERO };
-        Self { start, last_poll: start, requests: BTreeMap::new() }
+        Self { start, last_poll: start, requests: BTreeMap::new(), excused: BTreeSet::new() }
     }
 
     /// Records a request. Call it before reading the revocations.
     pub fn record(&mut self, node: &NodeId, now: Duration) {
         let served = self.last_poll.served;
-        self.requests.retain(|_, it| now < it.at + WAIT || served < it.served + WAIT);
+
         self.requests.insert(node.clone(), Moment { at: now, served });
     }
 
@@ -84,6 +86,24 @@ impl Ledger {
     /// Returns the time after which no lease that the node has requested so far is in effect.
     pub fn expiry(&self, node: &NodeId) -> Duration {
         self.last_request(node).at + WAIT
+    }
+
+    /// Returns whether the node has sent a request in this term.
+    #[doc(hidden)]
+    pub fn knows(&self, node: &NodeId) -> bool {
+        self.requests.contains_key(node)
+    }
+
+    /// Like [`Self::is_silent`], but a node that is expected back has `grace` to return. When that
+    /// ends, its agent has returned, and has the usual time for its first request.
+    #[doc(hidden)]
+    pub fn is_overdue(&mut self, node: &NodeId, now: Duration, grace: Option<Duration>) -> bool {
+        if grace.is_some() {
+            self.excused.insert(node.clone());
+        } else if self.excused.remove(node) {
+            self.record(node, now);
+        }
+        self.is_silent(node, now) && now >= self.last_request(node).at + grace.unwrap_or_default()
     }
 
     /// Returns whether the node has let its leases expire. Call it every second while the leader

@@ -169,7 +169,7 @@ pub(crate) fn set_fault(client: &ClientContext, part: &str, fault: &str) -> bool
 }
 
 /// Sets a node attribute, or removes it if `value` is empty. Returns whether it has changed.
-fn set_attribute(client: &ClientContext, name: &str, value: &str) -> bool {
+pub(crate) fn set_attribute(client: &ClientContext, name: &str, value: &str) -> bool {
     client.node_out.send_if_modified(|node| {
         if node.attributes.get(name).map_or("", String::as_str) == value {
             return false;

@@ -39,6 +39,7 @@ struct Entry {
 pub(crate) struct Fences {
     entries: watch::Sender<BTreeMap<AllocId, Entry>>,
     wanted: Notify,
+    pub(crate) disks: crate::disk_probe::Probes,
 }
 
 /// Returns whether the allocation runs only under a lease.
@@ -96,7 +97,7 @@ impl Fences {
 
 /// Only one task may call these methods.
 impl ClientEndpoint {
-    fn allocs_to_fence(&self) -> Vec<Arc<Allocation>> {
+    pub(crate) fn allocs_to_fence(&self) -> Vec<Arc<Allocation>> {
         let handles = self.handles.borrow().clone();
         let snapshots = handles.values().map(|handle| handle.snapshot.borrow());
         let fenced = snapshots.filter(|it| !it.ended && !it.gone && needs_lease(&it.alloc));
@@ -155,6 +156,20 @@ impl ClientEndpoint {
             Ok(()) => fences.edit(id, |it| (it.deadline, it.is_refused) = (deadline, false)),
             Err(error) => self.report_fault(&error),
         }
+    }
+
+    /// Lets a lease that would last beyond `limit` end at `end`.
+    #[doc(hidden)]
+    pub async fn limit_lease(&self, id: &AllocId, limit: Duration, end: Duration) {
+        if self.client.fences.entries.borrow().get(id).is_some_and(|it| it.deadline > limit) {
+            self.extend_lease(id, |_| Some(end)).await;
+        }
+    }
+
+    /// Sets or removes one of the flags of [`stead_model::fencing`]. Any task may call it.
+    #[doc(hidden)]
+    pub fn announce(&self, flag: &str, is_set: bool) {
+        crate::exposure::set_attribute(&self.client, flag, if is_set { "true" } else { "" });
     }
 
     fn report_fault(&self, error: &io::Error) {

@@ -44,6 +44,7 @@ mod crash;
 mod desired;
 pub mod device;
 pub mod discovery;
+mod disk_probe;
 mod docker_api;
 pub mod dry_run;
 pub mod endpoint;

@@ -58,6 +58,11 @@ impl Lease {
         (!is_another_boot(&lease.boot_id)).then_some(lease)
     }
 
+    /// A lease without a limit gets one when the cluster grows.
+    fn next_check(&self, now: Duration) -> Duration {
+        self.deadline.min(now + stead_model::fencing::LEASE) + FALLBACK_DELAY
+    }
+
     /// Kills all tasks, including frozen ones.
     fn expire(&self, dir: &Path) -> io::Result<()> {
         record_expiry(dir);
@@ -88,8 +93,7 @@ impl Fallback {
     /// Returns `None` if the task's allocation has no lease.
     pub(crate) fn open(task: &StateDir) -> Option<Self> {
         let dir = lease_dir(&task.task().ok()?.context.alloc_id);
-        let due = Lease::read(&dir)?.deadline + FALLBACK_DELAY;
-        Some(Self { dir, due })
+        Lease::read(&dir).map(|lease| Self { dir, due: lease.next_check(boot_time()) })
     }
 
     /// Kills the task if the lease has expired. Returns the time until the next call.
@@ -98,7 +102,7 @@ impl Fallback {
         if self.due <= now
             && let Some(lease) = Lease::read(&self.dir)
         {
-            self.due = lease.deadline + FALLBACK_DELAY;
+            self.due = lease.next_check(now);
         }
         if now < self.due {
             return self.due.saturating_sub(now);
@@ -149,8 +153,10 @@ impl Fence {
         let mut lease = self.lease()?;
         let previous = std::mem::replace(&mut lease.deadline, deadline);
         StateDir::new(&self.dir).replace(LEASE_FILE, &lease)?;
-        // A watchdog that has seen the previous deadline pass is about to exit.
-        if previous <= boot_time() || !has_watchdog(&self.dir) {
+        // A watchdog enforces a past deadline. One that has seen the previous one pass is about to exit.
+        if deadline <= boot_time() {
+            record_expiry(&self.dir);
+        } else if previous <= boot_time() || !has_watchdog(&self.dir) {
             self.spawn_watchdog()?;
         }
         Ok(())

@@ -62,7 +62,7 @@ pub struct Agent {
     client: Option<ClientHandle>,
     pub(super) reloader: Arc<Reloader>,
     pub(super) registration: RegistrationStatus,
-    features: Arc<Features>,
+    pub(super) features: Arc<Features>,
     mode: ShutdownMode,
     /// Parent cgroup of all tasks. Removed at shutdown if it is empty.
     cgroup_parent: Option<String>,

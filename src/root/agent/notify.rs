@@ -20,16 +20,19 @@ pub(crate) async fn is_host_shutting_down() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some() && units::is_host_shutting_down().await
 }
 
-/// Extends the unit's stop timeout until `tasks` stop. It still expires if the runtime hangs.
-pub(crate) fn spawn_stop_extension(tasks: &TaskSet) {
+/// Extends the unit's stop timeout until `tasks` stop or the guard is dropped. It still expires if
+/// the runtime hangs.
+pub(crate) fn spawn_stop_extension(tasks: &TaskSet) -> tokio_util::sync::DropGuard {
     const INTERVAL: Duration = Duration::from_secs(10);
-    let stop = tasks.stop_token();
+    let stop = tasks.stop_token().child_token();
+    let guard = stop.clone().drop_guard();
     tasks.spawn("stop timeout", async move {
         while !stop.is_cancelled() {
             send("EXTEND_TIMEOUT_USEC=90000000");
             stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await;
         }
     });
+    guard
 }
 
 /// Pings the systemd watchdog twice per interval (`sd_watchdog_enabled(3)`). systemd restarts the

@@ -367,16 +367,22 @@ impl Hangup {
 /// Announces the shutdown, decides whether the tasks keep running, and stops the agent.
 async fn shut_down(mut agent: build::Agent, is_persistent: bool, reason: &str) {
     notify::send("STOPPING=1");
+    let extension = notify::spawn_stop_extension(&agent.tasks);
+    if let Ok(moves) = agent.features.find::<stead_moves::feature::Moves>() {
+        moves.leave().await;
+    }
     let is_drained = is_persistent && shutdown_drain::run(&agent.reloader, reason).await;
     let effect = if !is_persistent {
         "all tasks stop too"
     } else if notify::is_host_shutting_down().await {
         agent.decide(ShutdownMode::Pauses);
-        notify::spawn_stop_extension(&agent.tasks);
+        extension.disarm();
         "tasks stop now and restart when the host boots"
     } else if is_drained {
+        drop(extension);
         "the node was drained"
     } else {
+        drop(extension);
         "tasks keep running"
     };
     tracing::info!(reason, "stead is shutting down; {effect}");

@@ -8,7 +8,6 @@ use stead_sys::error::ErrorKind;
 use stead_sys::tasks::TaskSet;
 use tokio::time::{sleep, timeout};
 
-use super::notify;
 use super::reload::Reloader;
 
 /// Time the servers have to accept the drain, which covers a leader election.
@@ -46,7 +45,6 @@ pub(super) async fn run(reloader: &Reloader, signal: &str) -> bool {
 
 async fn wait(node: &ClientEndpoint, ignore_system_jobs: bool) {
     loop {
-        notify::send("EXTEND_TIMEOUT_USEC=90000000");
         let status = timeout(STATUS_TIMEOUT, node.drain_self(SelfDrain::Status)).await;
         // Without a server, the local allocations decide.
         if !matches!(status, Ok(Ok(true))) && node.is_drained(ignore_system_jobs) {

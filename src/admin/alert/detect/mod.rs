@@ -11,6 +11,7 @@ mod incidents;
 mod jobs;
 mod outages;
 
+use stead_model::fencing;
 use stead_model::node::NodeStatus;
 use stead_state::State;
 
@@ -32,11 +33,12 @@ pub struct ServerContact {
     pub is_reachable: Option<bool>,
 }
 
-/// Records the nodes that have missed their heartbeats or report a network fault, and the
-/// unreachable servers.
+/// Records the nodes that have missed their heartbeats or report a fault of their network or
+/// disks, and the unreachable servers.
 pub fn scan_nodes(ledger: &mut Ledger, state: &State, servers: &[ServerContact], now: i64) {
     let subject = |name: &str| Alert::subject(&format!("node {name}"));
     let network = |name: &str| Alert::subject(&format!("network of node {name}"));
+    let disk = |name: &str| Alert::subject(&format!("disks of node {name}"));
     // Garbage collection removes a node that stays down, which is no recovery.
     ledger.discard(|alert| {
         if is_about_address(alert) {
@@ -45,7 +47,8 @@ pub fn scan_nodes(ledger: &mut Ledger, state: &State, servers: &[ServerContact],
         let mut names = state.nodes().map(|it| &it.name).chain(servers.iter().map(|it| &it.name));
         alert.event == Event::NodeLost
             && !names.any(|name| {
-                [subject(name), network(name), clocks::subject(name)].contains(&alert.subject)
+                [subject(name), network(name), disk(name), clocks::subject(name)]
+                    .contains(&alert.subject)
             })
     });
     let lost = |name: &str, detail: &str, grace: i64| {
@@ -69,11 +72,21 @@ pub fn scan_nodes(ledger: &mut Ledger, state: &State, servers: &[ServerContact],
         let is_replaced =
             || state.nodes().any(|it| it.name == node.name && it.status == NodeStatus::Ready);
         if matches!(node.status, NodeStatus::Down | NodeStatus::Disconnected) && !is_replaced() {
-            let detail = "The node has missed its heartbeats. Run `stead node status`.";
+            let detail = if node.attributes.contains_key(fencing::LEAVING) {
+                "Its agent was stopped. Start it, or see `journalctl -u stead` on the node."
+            } else {
+                "The node has missed its heartbeats. Run `stead node status`."
+            };
             findings.push(lost(&node.name, detail, 0));
         }
+        let is_current = node.status == NodeStatus::Ready || !is_replaced();
+        if let Some(fault) = node.attributes.get(fencing::DISK_FAULT).filter(|_| is_current) {
+            let title = format!("Node {} cannot write to its disk", node.name);
+            let detail = format!("See `journalctl -k` on the node, and repair the disk.\n{fault}");
+            findings.push(Alert::new(Event::NodeLost, &disk(&node.name), &title, &detail).into());
+        }
         let faults = stead_network::drift::faults(node);
-        if !faults.is_empty() && (node.status == NodeStatus::Ready || !is_replaced()) {
+        if !faults.is_empty() && is_current {
             let title = format!("The network of node {} has a fault", node.name);
             let detail = format!("Run `stead doctor` on the node.\n{}", faults.join("\n"));
             let alert = Alert::new(Event::NodeLost, &network(&node.name), &title, &detail);

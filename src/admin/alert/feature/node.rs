@@ -10,8 +10,12 @@ use stead_sys::tasks;
 use super::Alerts;
 use crate::detect::disks::{self, Disk};
 
-/// Measures the local file systems and that of the data directory.
+/// Measures the local file systems and that of the data directory. The node reports a failed
+/// disk in its attributes.
 pub(super) async fn measure(cx: &Alerts) -> io::Result<Vec<Disk>> {
+    if let Ok(node) = cx.node() {
+        node.probe_disks();
+    }
     let data_dir = cx.config.data_dir.clone();
     tasks::blocking(move || {
         let mounts = fs::read("/proc/self/mounts")?;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use serde_json::json;
 use stead_feature::now;
+use stead_model::JobKey;
 use stead_raft::{MemberStatus, RaftHandle, Role};
 use stead_sys::{clock, fs, tasks};
 use tokio::net::TcpStream;
@@ -61,7 +62,7 @@ pub(crate) async fn watch_quorum(cx: &Arc<Alerts>) {
             if is_led {
                 ledger.observe(&[Event::QuorumLost], Vec::new(), now());
             } else if is_lost && ledger.firing().next().is_none() && is_sender(raft).await {
-                ledger.raise(alert(&cx.config.name), now());
+                ledger.raise(alert(&cx.config.name, &store.0.fenced_jobs()), now());
             }
             is_busy = Box::pin(flush(cx, ledger, &config)).await || ledger.is_unsettled();
             let after = json!(*ledger);
@@ -73,10 +74,19 @@ pub(crate) async fn watch_quorum(cx: &Arc<Alerts>) {
     }
 }
 
-fn alert(server: &str) -> Alert {
+fn alert(server: &str, fenced: &[JobKey]) -> Alert {
+    let names: Vec<&str> = fenced.iter().map(|it| &*it.id).collect();
+    let effect = if names.is_empty() {
+        "Tasks keep running.".to_owned()
+    } else {
+        format!(
+            "Only the jobs with automatic failover are fenced, and stay down: {}",
+            names.join(", ")
+        )
+    };
     let detail = format!(
-        "Server {server} cannot reach a majority of the servers. Tasks keep running, but no job \
-         can be changed or rescheduled.\nStart the other servers, or check the network."
+        "Server {server} cannot reach a majority of the servers, so no job can be changed or \
+         rescheduled.\nStart the other servers, or check the network.\n{effect}"
     );
     Alert::new(Event::QuorumLost, SUBJECT, "The cluster has no leader", &detail)
 }

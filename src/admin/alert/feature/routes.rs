@@ -50,6 +50,8 @@ pub(super) const ALL: &[Route<Alerts>] = routes! { |cx: Alerts, r|
     Get "client/alerts/clock", Management, Node => respond(&stead_sys::clock::unix_nanos());
     Get "client/alerts/network", Management, Node
         => respond(&stead_network::drift::faults(&cx.node()?.node()));
+    Get "client/alerts/disk-faults", Management, Node
+        => respond(&Vec::from_iter(cx.node()?.node().attributes.get(stead_model::fencing::DISK_FAULT)));
     Get "client/alerts/disks", Management, Node => {
         let disks = node::measure(cx).await;
         respond(&disks.map_err(|error| fail(ErrorKind::Internal, error.to_string()))?)

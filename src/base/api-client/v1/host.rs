@@ -9,6 +9,7 @@ use crate::{Ignored, routes};
 routes! {
     clock_faults() = GET "alerts/clocks" -> Vec<String>;
     network_faults() = GET "client/alerts/network" -> Vec<String>;
+    disk_faults() = GET "client/alerts/disk-faults" -> Vec<String>;
     node_mesh() = GET "client/mesh" -> MeshNode;
     docker_import_places() = GET "client/docker/import" -> Value;
     validate_start() = PUT "validate/start" -> Value;

@@ -96,7 +96,9 @@ pub(crate) async fn forward_if_remote(
         let is_lost = cx.server.as_ref().filter(|server| !is_node && server.raft().is_lost());
         let result = match destination {
             Some(_) if let Some(server) = is_lost => {
-                let text = format!("{NO_LEADER}: {}", server.raft().quorum());
+                let fenced = "the jobs with automatic failover are fenced, and stay down until there is one; ";
+                let effect = if server.fenced_jobs().is_empty() { "" } else { fenced };
+                let text = format!("{NO_LEADER}: {effect}{}", server.raft().quorum());
                 Err(ForwardError { is_lost: true, ..ForwardError::unsent(text) })
             }
             Some(destination) => cx.forward(destination, forwarded).await,

@@ -23,6 +23,16 @@ pub(crate) async fn list(cx: &Context, query: &Query, key: &JobKey) -> HandlerRe
         let allocs = || state.allocs_by_job(key).map(Arc::as_ref);
         let index = allocs().map(|alloc| alloc.modify_index).fold(job.modify_index, Ord::max);
         let mut containers = container::list(job, allocs());
+        // Without a leader, the node cannot report that it has killed them.
+        let host = cx.server.as_ref().and_then(stead_server::Server::fenced_host);
+        let host = host.filter(|_| stead_model::standby::is_automatic(job));
+        for it in containers.iter_mut().filter(|it| host.as_ref() == Some(&it.node_name)) {
+            if it.state == container::State::Running {
+                (it.state, it.health, it.finished_at) =
+                    (container::State::Restarting, None, stead_model::Timestamp::NEVER);
+                "fenced until there is a leader".clone_into(&mut it.message);
+            }
+        }
         if redaction::applies(query, job) {
             for it in &mut containers {
                 let labels =

@@ -11,6 +11,7 @@ pub(crate) mod csi;
 pub(crate) mod deployments;
 pub(crate) mod dispatch;
 pub(crate) mod ephemeral_disk;
+mod fencing;
 pub(crate) mod host_volumes;
 pub(crate) mod identity;
 pub(crate) mod jobs;

@@ -60,6 +60,9 @@ pub struct LeaderEpoch {
 /// Flags that avoid unnecessary wake-ups of idle loops.
 #[derive(Debug, Default)]
 pub(crate) struct WakeFlags {
+    /// See [`Server::expect_handovers`].
+    pub handovers:
+        tokio::sync::watch::Sender<std::collections::BTreeSet<(stead_model::NodeId, JobKey)>>,
     /// Whether any node is draining.
     pub(crate) draining: AtomicBool,
     /// Whether the next garbage collection is already scheduled.

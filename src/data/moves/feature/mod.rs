@@ -43,6 +43,7 @@ use self::journal::{Journal, Step};
 pub struct Moves {
     cx: Arc<Context>,
     grantor: fence::Grantor,
+    departures: failover::departure::Attempts,
     backups: Arc<Backups>,
     updates: Arc<Updates>,
     /// Held while a request checks and writes journals.
@@ -70,6 +71,7 @@ impl Feature for Moves {
 
     fn start(self: Arc<Self>) {
         self.spawn("fencing leases", fence::keep_leases(Arc::clone(&self)));
+        self.spawn("cold start", fence::note_cold_start(Arc::clone(&self)));
         self.while_leading("standby", &self, |it, store| standby::lead(it, store).boxed());
         self.while_leading("failovers", &self, |it, store| failover::lead(it, store).boxed());
         self.while_leading("moves", &self, |it, store| leader::lead(it, store).boxed());
@@ -112,6 +114,7 @@ impl Moves {
         Self {
             cx: Arc::clone(cx),
             grantor: fence::Grantor::default(),
+            departures: Mutex::default(),
             backups: Arc::clone(backups),
             updates: Arc::clone(updates),
             requests: tokio::sync::Mutex::default(),
@@ -120,6 +123,12 @@ impl Moves {
             sessions: node::Sessions::default(),
             replicas: replica::node::Slots::default(),
         }
+    }
+
+    /// Hands over the jobs with automatic failover, before the agent stops.
+    #[doc(hidden)]
+    pub async fn leave(&self) {
+        fence::leave(self).boxed().await;
     }
 
     fn live(&self, id: &str) -> Arc<Live> {

@@ -53,6 +53,8 @@ pub(super) const ALL: &[Route<Moves>] = routes! { |cx: Moves, r|
     Put "client/moves/layers", Management, Node
         => node::layers::serve(cx, decode(r.body)?).await.map(FeatureResponse::Json);
     Put "client/moves/clock", Management, Node => respond(&super::standby::age::Stamp::now());
+    Put "node-call/fence/leave", Management, Leader
+        => respond(&super::failover::departure::may_leave(cx, &cx.store()?.0.state(), &stead_feature::feed::caller(&r)));
     Put "node-call/fence/renew", Management, Leader => respond(&super::fence::renew(cx, r).await?);
     Put "client/moves/replica", Management, Node => super::replica::node::serve(cx, r).await;
     Put "client/subnets/check", Management, Node

@@ -234,6 +234,13 @@ pub(crate) async fn record(
     results
 }
 
+/// Returns the directories outside the state directory that allocations can write now.
+pub(crate) fn in_use(
+    client: &ClientContext,
+) -> impl Iterator<Item = (PathBuf, BTreeSet<AllocId>)> + use<> {
+    client.journal.records::<Record>(KIND).into_iter().map(|(dir, it)| (dir.into(), it.allocs))
+}
+
 /// Ends the periods of an allocation without processes. Idempotent.
 pub(crate) async fn release(client: &ClientContext, alloc: &AllocId) {
     let (writers, all) = (Writers(client.journal.clone()), client.journal.records::<Record>(KIND));

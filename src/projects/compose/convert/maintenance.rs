@@ -43,7 +43,7 @@ pub(super) fn meta(
 pub(super) fn standby_meta(cx: &mut Context<'_>) -> Vec<(String, Value)> {
     let project = cx.project;
     let given = || {
-        let keys = standby::KEYS.into_iter();
+        let keys = standby::ALL_KEYS.into_iter();
         keys.filter_map(|(key, name)| Some((key, name, project.extensions.get(name)?)))
     };
     let meta: BTreeMap<_, _> =

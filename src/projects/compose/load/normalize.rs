@@ -172,7 +172,7 @@ fn unknown_key(key: &str, node: &Node, parent: &str, fields: &[Field]) -> Diagno
     if node.str("image").is_some() {
         return error.with_hint("put each service directly under the top-level key `services`");
     }
-    if stead_model::standby::KEYS.iter().any(|it| it.1 == key) {
+    if stead_model::standby::ALL_KEYS.iter().any(|it| it.1 == key) {
         return error
             .with_hint("move it to the top level, because a project fails over as a whole");
     }

@@ -117,6 +117,7 @@ pub(super) const PROJECT: Shape = Object(&[
     key("configs", Named(&Short(expand::resource, &FILE_OBJECT))),
     key("x-stead-app", APP),
     key("x-stead-failover", Text),
+    key("x-stead-failover-wait", Text),
     key("x-stead-hold-risks", Bool),
     key("x-stead-isolate", Bool),
     key("x-stead-login", Text),

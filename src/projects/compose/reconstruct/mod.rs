@@ -61,7 +61,7 @@ pub fn reconstruct(job: &Job, variables: &BTreeMap<String, Items>) -> Definition
     if setting.is_some() && setting != job.meta.get(user_namespace::DEFAULT_META) {
         file[user_namespace::KEY] = json!(setting);
     }
-    let keys = stead_model::standby::KEYS.into_iter().chain(stead_model::sleep::KEYS);
+    let keys = stead_model::standby::ALL_KEYS.into_iter().chain(stead_model::sleep::KEYS);
     for (key, name) in keys.chain([HOLD_RISKS]) {
         if let Some(value) = job.meta.get(key) {
             file[name] = json!(literal(value));

@@ -13,7 +13,7 @@ use stead_sys::tasks::TaskSet;
 use stead_sys::timeline::Timeline;
 use tokio::sync::mpsc;
 
-use super::{Step, View, deadline, reconcile};
+use super::{Step, View, deadline, force_deadline, reconcile};
 use crate::Server;
 use crate::error::ServerError;
 use crate::leader::{WakeFlags, event_loop};
@@ -65,7 +65,15 @@ pub(crate) async fn run(
         if nodes.is_empty() || busy.load(Ordering::Acquire) {
             return next;
         }
-        let step = reconcile(&nodes, &*state, now);
+        let mut step = reconcile(&nodes, &*state, now);
+        for (id, job) in flags.handovers.borrow().iter() {
+            if nodes.iter().any(|it| it.id == *id && force_deadline(it).is_none_or(|at| now < at)) {
+                step.complete.remove(id);
+                for alloc in state.allocs_by_job(job).filter(|it| it.node_id == *id) {
+                    step.migrate.remove(&alloc.id);
+                }
+            }
+        }
         if step != Step::default() {
             busy.store(true, Ordering::Release);
             let (server, busy, wake) = (server.clone(), Arc::clone(&busy), wake.clone());

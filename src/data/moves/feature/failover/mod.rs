@@ -10,6 +10,7 @@
 //! same claims. `FailoverPhase` has the order of its steps.
 
 mod allocs;
+pub(super) mod departure;
 mod entry;
 mod plan;
 mod preempt;

@@ -1,4 +1,5 @@
-//! Starts the failover of a set with `stead_failover = "auto"` whose fencing lease has expired.
+//! Starts the failover of a set with `stead_failover = "auto"` whose fencing lease has ended, or
+//! whose node departs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use stead_sys::escape::ShellWord;
 
 use super::entry::Entry;
 use super::plan::{self, Occasion};
-use super::{POLL_INTERVAL, routes};
+use super::{POLL_INTERVAL, departure, routes};
 use crate::feature::standby::record::Set;
 use crate::feature::{Moves, conflict, fence};
 
@@ -33,13 +34,19 @@ pub(super) async fn watch(cx: &Moves, store: &Store) {
     loop {
         let sets = watched(&store.0.state());
         let is_idle = sets.is_empty();
+        store.0.expect_handovers(departure::possible(&sets));
         for set in sets {
-            let jobs: Vec<JobKey> = set.jobs.iter().cloned().collect();
-            if fence::is_lost(cx, store, &set.source, &jobs)
-                && Entry::pending(&store.0.state(), &set.id).is_none()
+            let (is_lost, state) = (fence::is_lost(cx, store, &set), store.0.state());
+            let is_due = departure::is_due(cx, &state, &set);
+            if (is_lost || is_due)
+                && Entry::pending(&state, &set.id).is_none()
                 && busy.insert(set.id.clone())
             {
-                attempts.push(attempt(cx, store, set).boxed());
+                attempts.push(if is_lost {
+                    attempt(cx, store, set).boxed()
+                } else {
+                    hand_over(cx, store, set).boxed()
+                });
             }
         }
         tokio::select! {
@@ -53,13 +60,19 @@ pub(super) async fn watch(cx: &Moves, store: &Store) {
 }
 
 /// A job that its operator has stopped gains nothing from the loss of its last writes.
-fn watched(state: &State) -> Vec<Set> {
+pub(super) fn watched(state: &State) -> Vec<Set> {
     let is_wanted = |key: &JobKey| {
         state.job(key).is_some_and(|job| !job.stop) || Lease::of_job(state, key).is_some()
     };
     let mut sets = Set::all(state);
     sets.retain(|set| set.is_automatic(state) && set.jobs.iter().any(is_wanted));
     sets
+}
+
+async fn hand_over(cx: &Moves, store: &Store, set: Set) -> String {
+    departure::attempt(cx, store, &set).await;
+    tokio::time::sleep(POLL_INTERVAL).await;
+    set.id
 }
 
 /// Returns the ID of the set once another attempt is allowed.

@@ -1,6 +1,6 @@
 //! Grants and revokes leases, and detects the nodes that no longer renew them.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,8 @@ use stead_client::fence::{NODE_ATTRIBUTE, needs_lease};
 use stead_feature::{Store, decode, fail, feed};
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
-use stead_model::{Allocation, ClientStatus, JobKey, Node, NodeId, NodeStatus};
+use stead_model::fencing::{DISK_FAULT, LEAVING, UNLIMITED, has_lost_disk};
+use stead_model::{Allocation, ClientStatus, JobKey, Nanos, Node, NodeId, NodeStatus, duration};
 use stead_operation::fencing::{Grant, Ledger, RENEWAL_INTERVAL};
 use stead_state::State;
 use stead_sys::clock::uptime;
@@ -16,8 +17,12 @@ use stead_sys::error::ErrorKind;
 
 use super::{Holder, jobs_of};
 use crate::feature::Moves;
+use crate::feature::leader::users::may_follow;
+use crate::feature::standby::record::Set;
 
 const PREFIX: &str = "fence/";
+/// Longest wait for a node after all servers were off. Hosts take different times to boot.
+const BOOT_WAIT: Duration = Duration::from_mins(2);
 
 /// While it is stored, the node gets no lease for the jobs.
 #[derive(Debug, Serialize, Deserialize)]
@@ -26,9 +31,13 @@ struct Revocation {
     jobs: Vec<JobKey>,
 }
 
-/// The ledger of this server, with its term. Never held across an await.
 #[derive(Debug, Default)]
-pub(crate) struct Grantor(Mutex<Option<(u64, Ledger)>>);
+pub(crate) struct Grantor {
+    /// The ledger of this server, with its term. Never held across an await.
+    ledger: Mutex<Option<(u64, Ledger)>>,
+    /// The time of this server's election, if it found no leader after its start.
+    cold_start: OnceLock<Duration>,
+}
 
 impl Grantor {
     /// Calls `work` with the ledger of the current term, and the time.
@@ -37,11 +46,24 @@ impl Grantor {
         store: &Store,
         work: impl FnOnce(&mut Ledger, Duration) -> T,
     ) -> NodeApiResult<T> {
-        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
         let term = store.0.raft().leadership().borrow().term().ok_or_else(not_leader)?;
         let now = uptime();
         slot.take_if(|(other, _)| *other != term);
         Ok(work(&mut slot.get_or_insert_with(|| (term, Ledger::new(now))).1, now))
+    }
+}
+
+/// Records whether the cluster had a leader when this server started.
+pub(crate) async fn note_cold_start(cx: Arc<Moves>) {
+    let Some(raft) = cx.server.as_ref().map(stead_server::Server::raft) else { return };
+    // The stored vote may name a leader, so only a contact counts.
+    tokio::time::sleep(RENEWAL_INTERVAL * 2).await;
+    while !raft.is_led() || raft.last_contact() > RENEWAL_INTERVAL {
+        tokio::time::sleep(RENEWAL_INTERVAL).await;
+    }
+    if raft.leadership().borrow().is_leader() {
+        cx.grantor.cold_start.get_or_init(uptime);
     }
 }
 
@@ -99,7 +121,9 @@ fn allocs<'a>(state: &'a State, node: &NodeId, jobs: &[JobKey]) -> Vec<&'a Arc<A
 
 /// An older agent runs a job without its lease. A removed node had a current one when it was copied.
 fn enforces_leases(node: Option<&Node>) -> bool {
-    node.is_none_or(|it| it.attributes.contains_key(NODE_ATTRIBUTE))
+    node.is_none_or(|it| {
+        it.attributes.contains_key(NODE_ATTRIBUTE) && !it.attributes.contains_key(UNLIMITED)
+    })
 }
 
 /// A node is initializing when it has just returned, and after a snapshot restore.
@@ -107,27 +131,82 @@ fn is_down(node: Option<&Node>) -> bool {
     node.is_none_or(|it| matches!(it.status, NodeStatus::Down | NodeStatus::Disconnected))
 }
 
-/// Returns whether every allocation of the jobs that may still run on the node needs a lease.
+/// Returns whether every allocation of the jobs that may still run on the node needs a lease, or has
+/// no data.
 pub(crate) fn is_fenced(state: &State, node: &NodeId, jobs: &[JobKey]) -> bool {
     let allocs = allocs(state, node, jobs);
     let has_exited =
         |it: &Allocation| matches!(it.client_status, ClientStatus::Complete | ClientStatus::Failed);
     enforces_leases(state.node(node).map(Arc::as_ref))
         && allocs.iter().any(|it| needs_lease(it))
-        && allocs.iter().all(|it| needs_lease(it) || has_exited(it))
+        && allocs.iter().all(|it| {
+            needs_lease(it)
+                || has_exited(it)
+                || it.job.as_deref().is_some_and(|job| may_follow(state, job))
+        })
 }
 
-/// Returns whether the node has let the leases of the jobs expire. Call it every second.
-pub(crate) fn is_lost(cx: &Moves, store: &Store, node: &NodeId, jobs: &[JobKey]) -> bool {
-    let is_silent = || cx.grantor.with(store, |ledger, now| ledger.is_silent(node, now));
-    if store.0.raft().last_contact() > RENEWAL_INTERVAL || !is_silent().unwrap_or_default() {
+/// Returns whether the servers have received one of the flags of [`stead_model::fencing`].
+pub(crate) fn has_flag(state: &State, node: &NodeId, flag: &str) -> bool {
+    state.node(node).is_some_and(|it| it.attributes.contains_key(flag))
+}
+
+fn wait(state: &State, set: &Set) -> Nanos {
+    set.settings(state).iter().map(|it| it.wait).max().unwrap_or_default()
+}
+
+/// Describes the failed disk that has ended the leases of a set.
+fn disk_fault<'a>(state: &'a State, set: &Set) -> Option<&'a String> {
+    let node = state.node(&set.source).filter(|it| enforces_leases(Some(it)))?;
+    let fault = node.attributes.get(DISK_FAULT)?;
+    let own = allocs(state, &node.id, &Vec::from_iter(set.jobs.clone()));
+    own.iter().any(|it| needs_lease(it) && has_lost_disk(node, &it.id)).then_some(fault)
+}
+
+/// Returns why the jobs of a set are fenced, if they are and no failover has begun.
+pub(crate) fn explain(state: &State, set: &Set) -> Option<String> {
+    let name = &set.source_name;
+    if set.failover.is_some() || !set.is_automatic(state) {
+        return None;
+    }
+    if let Some(fault) = disk_fault(state, set) {
+        return Some(format!("the job is fenced on {name}, because {fault}"));
+    }
+    let node =
+        state.node(&set.source).filter(|it| is_down(Some(it)) && enforces_leases(Some(it)))?;
+    Some(if node.attributes.contains_key(LEAVING) {
+        let wait = duration::format(wait(state, set));
+        format!(
+            "the job is fenced, because node {name} was stopped with its newest data; a failover waits {wait} for it"
+        )
+    } else {
+        format!("the job is fenced, because node {name} is down")
+    })
+}
+
+/// Returns whether the source has ended the leases of a set, or let them expire and is not expected
+/// back. Call it every second.
+pub(crate) fn is_lost(cx: &Moves, store: &Store, set: &Set) -> bool {
+    if store.0.raft().last_contact() > store.0.raft().scaled(RENEWAL_INTERVAL) {
         return false;
     }
+    let (state, node, jobs) = (store.0.state(), &set.source, Vec::from_iter(set.jobs.clone()));
+    let wait = wait(&state, set).to_std();
+    let is_overdue = cx.grantor.with(store, |ledger, now| {
+        let is_booting =
+            cx.grantor.cold_start.get().is_some_and(|at| now < *at + wait.min(BOOT_WAIT));
+        ledger.is_overdue(node, now, has_flag(&state, node, LEAVING).then_some(wait))
+            && (!is_booting || ledger.knows(node))
+    });
     // A healthy node that runs none of the jobs has no lease to renew.
-    let state = store.0.state();
-    let is_missed = is_down(state.node(node).map(Arc::as_ref))
-        || allocs(&state, node, jobs).iter().any(|it| it.client_status == ClientStatus::Running);
-    is_missed && is_fenced(&state, node, jobs)
+    let is_missed = || {
+        is_down(state.node(node).map(Arc::as_ref))
+            || allocs(&state, node, &jobs)
+                .iter()
+                .any(|it| it.client_status == ClientStatus::Running)
+    };
+    ((is_overdue.unwrap_or_default() && is_missed()) || disk_fault(&state, set).is_some())
+        && is_fenced(&state, node, &jobs)
 }
 
 #[cfg(test)]
@@ -135,11 +214,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_older_agent_does_not_count_as_fenced() {
+    fn an_older_agent_and_the_only_voter_do_not_count_as_fenced() {
         let mut node = Node::default();
         assert!(!enforces_leases(Some(&node)));
         node.attributes.insert(NODE_ATTRIBUTE.to_owned(), "1".to_owned());
         assert!(enforces_leases(Some(&node)));
+        node.attributes.insert(UNLIMITED.to_owned(), "true".to_owned());
+        assert!(!enforces_leases(Some(&node)));
     }
 
     #[test]

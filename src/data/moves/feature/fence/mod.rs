@@ -9,8 +9,11 @@ mod node;
 use serde::{Deserialize, Serialize};
 use stead_model::{AllocId, Allocation, JobKey, project};
 
-pub(crate) use self::leader::{Grantor, is_fenced, is_lost, reinstate, renew, revoke_and_wait};
-pub(crate) use self::node::keep_leases;
+pub(crate) use self::leader::{
+    Grantor, explain, has_flag, is_fenced, is_lost, note_cold_start, reinstate, renew,
+    revoke_and_wait,
+};
+pub(crate) use self::node::{keep_leases, leave};
 
 /// One element of a node's request. The response has a grant for each, in the same order.
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! Runs the rules of the fencing lease and the state machine of a failover in virtual time, with
-//! drifting clocks, deposed leaders, delayed messages, silent agents and reboots. `world` stands in
-//! for Raft and the watchdog.
+//! drifting clocks, deposed leaders, delayed messages, silent agents, reboots, planned departures
+//! and failed disks. `world` stands in for Raft and the watchdog.
 
 mod world;
 
@@ -32,13 +32,15 @@ fn started(seed: u64) -> World {
 fn inject_fault(world: &mut World) {
     let end = world.now + Duration::from_secs(world.rng.random_range(0..60));
     let (node, rate) = (world.rng.random_range(0..2_usize), world.rng.random_range(90..=110));
-    match world.rng.random_range(0..8) {
+    match world.rng.random_range(0..10) {
         0 | 1 => world.nodes[node].silent_until = end,
         2 => world.nodes[node].reboot(),
         3 => world.elect(Duration::ZERO),
         4 => world.no_quorum_until = end,
         5 => world.request_failover(),
         6 => world.nodes[node].clock.rate = rate,
+        7 => world.depart(node, end.saturating_sub(world.now)),
+        8 => world.nodes[node].broken_until = end,
         _ => world.servers[world.rng.random_range(0..3_usize)].clock.rate = rate,
     }
 }
@@ -85,6 +87,48 @@ fn an_agent_restart_and_an_election_stop_nothing() {
         run(world, 8, keeps_running);
         world.elect(ELECTION_TIME);
         run(world, 60, keeps_running);
+    }
+}
+
+#[test]
+fn planned_departures_lose_no_write() {
+    let mut handovers = 0;
+    for seed in 0..200 {
+        let world = &mut started(seed);
+        for _ in 0..5 {
+            for _ in 0..2 {
+                let (node, away) = (world.rng.random_range(0..2), world.rng.random_range(1..80));
+                world.depart(node, Duration::from_secs(away));
+            }
+            run(world, seed % 5, |_| {});
+            world.elect(ELECTION_TIME);
+            run(world, 120, |world| assert!(!world.has_stale_writer(), "seed {seed}"));
+            assert!(world.nodes[world.state.alloc % 2].is_running, "seed {seed}");
+        }
+        assert_eq!(world.state.losses, 0, "seed {seed}");
+        handovers += world.state.alloc;
+    }
+    assert!(handovers > 200, "only {handovers} handovers");
+}
+
+#[test]
+fn a_stopped_node_is_waited_for_up_to_the_limit() {
+    let world = &mut started(0);
+    world.depart(1, Duration::from_secs(10));
+    world.depart(0, Duration::from_hours(1));
+    run(world, 100, |world| assert_eq!(world.state.failover, None));
+    run(world, 50, |world| assert!(!world.has_stale_writer()));
+    assert!(world.nodes[1].is_running);
+}
+
+#[test]
+fn a_failed_disk_stops_the_job_at_once_and_fails_it_over() {
+    for seed in 0..200 {
+        let world = &mut started(seed);
+        world.nodes[0].broken_until = Duration::MAX;
+        run(world, 2, |_| {});
+        run(world, 38, |world| assert!(!world.nodes[0].is_running, "seed {seed}"));
+        assert!(world.nodes[1].is_running, "seed {seed}");
     }
 }
 

@@ -13,6 +13,8 @@ use crate::phases::FailoverPhase as Phase;
 const TICK: Duration = Duration::from_millis(250);
 /// Time from a deadline until the last process has exited.
 const KILL_TIME: Duration = Duration::from_secs(1);
+/// The owner's limit for a node that was stopped cleanly.
+const GRACE: Duration = Duration::from_mins(2);
 
 #[derive(Default)]
 pub(super) struct Clock {
@@ -29,6 +31,12 @@ pub(super) struct State {
     revoked: Option<usize>,
     /// The journal of the failover, with the allocation that it replaces.
     pub failover: Option<(Phase, usize)>,
+    /// Whether that failover copies the last writes.
+    is_planned: bool,
+    /// The node whose tasks it has stopped.
+    blocked: Option<usize>,
+    /// Number of failovers from an older copy.
+    pub losses: usize,
 }
 
 #[derive(Default)]
@@ -45,6 +53,12 @@ pub(super) struct Node {
     /// The agent is frozen, dead or partitioned until this time.
     pub silent_until: Duration,
     pub is_running: bool,
+    /// Its disk fails until this time.
+    pub broken_until: Duration,
+    /// The length of the absence that follows the handover.
+    departure: Option<Duration>,
+    /// The flag that the servers have.
+    is_leaving: bool,
     boot: u32,
     alloc: Option<usize>,
     deadline: Duration,
@@ -139,7 +153,28 @@ impl World {
     }
 
     pub(super) fn request_failover(&mut self) {
+        self.state.is_planned &= self.state.failover.is_some();
         self.state.failover.get_or_insert((Phase::Queued, self.state.alloc));
+    }
+
+    /// Stops an agent cleanly, after a handover if the other node can take the job.
+    pub(super) fn depart(&mut self, index: usize, absence: Duration) {
+        if self.now < self.nodes[index].silent_until {
+            return;
+        }
+        (self.nodes[index].departure, self.nodes[index].is_leaving) = (Some(absence), true);
+        if self.state.alloc % 2 == index
+            && self.state.failover.is_none()
+            && self.is_usable(1 - index)
+            && !self.nodes[1 - index].is_leaving
+        {
+            self.request_failover();
+            self.state.is_planned = true;
+        }
+    }
+
+    fn is_usable(&self, index: usize) -> bool {
+        self.now >= self.nodes[index].silent_until.max(self.nodes[index].broken_until)
     }
 
     /// Returns whether a node runs an allocation whose data has failed over.
@@ -171,6 +206,22 @@ impl World {
         }
         node.is_running &= node.exit_at.take_if(|at| *at <= self.now).is_none();
         if self.now < node.silent_until {
+            return;
+        }
+        if let Some(absence) = node.departure.take_if(|_| self.state.failover.is_none()) {
+            node.silent_until = self.now + absence;
+            return;
+        }
+        if node.is_leaving && node.departure.is_none() {
+            // A new agent registers before its first request.
+            (node.is_leaving, node.next_request) = (false, node.clock.now + RENEWAL_INTERVAL);
+        }
+        if self.now < node.broken_until {
+            node.deadline = Duration::ZERO;
+            return;
+        }
+        if self.state.blocked == Some(index) {
+            (node.is_running, node.alloc, node.deadline) = (false, None, Duration::ZERO);
             return;
         }
         // A node keeps a replaced allocation until it gets a new one.
@@ -235,7 +286,14 @@ impl World {
         let Server { clock, ledger, .. } = &mut self.servers[self.leader];
         let ledger = ledger.get_or_insert_with(|| Ledger::new(clock.now));
         let has_started = self.started == Some(self.state.alloc);
-        if ledger.is_silent(&node_id(self.state.alloc), clock.now) && has_started {
+        let node = &self.nodes[self.state.alloc % 2];
+        let reports_fault = (node.silent_until..node.broken_until).contains(&self.now);
+        let is_overdue = ledger.is_overdue(
+            &node_id(self.state.alloc),
+            clock.now,
+            node.is_leaving.then_some(GRACE),
+        );
+        if (is_overdue || reports_fault) && has_started {
             self.request_failover();
         }
         if let Some((phase, alloc)) = self.state.failover {
@@ -286,6 +344,14 @@ impl World {
         }
         let next = crate::phases::Phase::rule(run.phase).next;
         match run.phase {
+            Phase::Queued if self.state.is_planned => return Some(Event::Done(Some(Phase::Drain))),
+            Phase::Drain if !self.is_usable(alloc % 2) => {
+                return Some(Event::Failed { text: String::new(), is_transient: false });
+            }
+            Phase::Drain => {
+                self.state.blocked = Some(alloc % 2);
+                self.nodes[alloc % 2].alloc.is_none().then_some(())?;
+            }
             Phase::Queued => return Some(Event::Done(Some(Phase::Fence))),
             Phase::Fence => {
                 self.state.revoked = Some(alloc % 2);
@@ -296,9 +362,12 @@ impl World {
                 }
             }
             Phase::Switch | Phase::LateSwitch => {
-                (self.state.alloc, self.state.revoked) = (alloc + 1, None);
+                self.state.losses +=
+                    usize::from(self.state.alloc == alloc && !self.state.is_planned);
+                (self.state.alloc, self.state.revoked, self.state.blocked) =
+                    (alloc + 1, None, None);
             }
-            Phase::Undo => self.state.revoked = None,
+            Phase::Undo => (self.state.revoked, self.state.blocked) = (None, None),
             _ => {}
         }
         Some(Event::Done(next.get(self.rng.random_range(0..next.len().max(1))).copied()))

@@ -85,6 +85,7 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     findings.extend(evaluate(mesh::CHECK, tunnel, mesh::findings));
     if config.client.is_some() {
         findings.extend(faults("host network", v1::network_faults(), DRIFT_HINT));
+        findings.extend(faults("disks", v1::disk_faults(), "see `journalctl -k`, and repair it"));
     }
     if has_leader {
         let apps =
