@@ -53,8 +53,12 @@ pub trait Operation: Send + Sync {
     fn save(&self, store: &Store) -> impl Future<Output = NodeApiResult<()>> + Send;
 }
 
-/// Receives the operation's status once a cancellation is journaled. Dropping it is a refusal.
-type CancelRequest = oneshot::Sender<DataOperation>;
+#[derive(Debug)]
+struct CancelRequest {
+    /// Receives the operation's status once the cancellation is journaled. Dropping it is a refusal.
+    response: oneshot::Sender<DataOperation>,
+    cause: Cause,
+}
 
 /// An operation that this leader runs.
 #[derive(Debug, Clone)]

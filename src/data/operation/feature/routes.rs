@@ -11,8 +11,8 @@ use stead_sys::text::excerpt;
 use stead_view::DataOperation;
 use tokio::sync::oneshot;
 
-use super::{Engine, Running};
-use crate::Lease;
+use super::{CancelRequest, Engine, Running};
+use crate::{Cause, Lease};
 
 /// Time for a cancellation to be journaled.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,6 +41,12 @@ fn list(cx: &Engine, store: &Store) -> Vec<DataOperation> {
 impl Engine {
     /// Cancels the operation whose ID starts with `prefix`. Returns once that is journaled.
     pub async fn cancel(&self, prefix: &str) -> NodeApiResult<DataOperation> {
+        self.cancel_with(prefix, Cause::Cancelled).await
+    }
+
+    /// Like [`Self::cancel`], with the `cause` that the operation reports.
+    #[doc(hidden)]
+    pub async fn cancel_with(&self, prefix: &str, cause: Cause) -> NodeApiResult<DataOperation> {
         let matches = |it: &&Running| !prefix.is_empty() && it.status.id.starts_with(prefix);
         let found: Vec<Running> = self.running.borrow().values().filter(matches).cloned().collect();
         let [Running { status, cancel }] = found.as_slice() else {
@@ -53,7 +59,7 @@ impl Engine {
         };
         let (request, response) = oneshot::channel();
         let cancelled = async {
-            cancel.send(request).await.ok()?;
+            cancel.send(CancelRequest { response: request, cause }).await.ok()?;
             response.await.ok()
         };
         let DataOperation { id, kind, phase, error, .. } = status;

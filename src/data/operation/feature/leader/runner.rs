@@ -66,7 +66,8 @@ impl Engine {
                 match action {
                     Action::Enter(phase, cause) => {
                         tracing::info!(operation = runner.holder, ?phase, "operation advanced");
-                        operation.enter(phase, cause);
+                        let requested = runner.accepted.as_ref().map(|it| it.cause.clone());
+                        operation.enter(phase, requested.or(cause));
                     }
                     Action::SetStuck(is_stuck) => runner.set_stuck(is_stuck).await,
                     Action::Run(task, delay) => {
@@ -133,7 +134,7 @@ impl Runner<'_> {
         let cancellation = async {
             loop {
                 let request = requests.recv().await?;
-                if machine.can_cancel() && !request.is_closed() {
+                if machine.can_cancel() && !request.response.is_closed() {
                     return Some(request);
                 }
             }
@@ -160,7 +161,7 @@ impl Runner<'_> {
         }
         if let Some(request) = self.accepted.take_if(|_| event == Event::Done(None)) {
             // The caller may have disconnected.
-            drop(request.send(engine.status(&self.id).unwrap_or_default()));
+            drop(request.response.send(engine.status(&self.id).unwrap_or_default()));
         }
         event
     }
