@@ -88,7 +88,7 @@ pub(super) struct Data {
     pub is_empty: bool,
     /// Equal on two nodes if they share a host and this inode.
     pub identity: String,
-    /// SHA-256 of a read-only file.
+    /// SHA-256 of a read-only file, or of the listing of a read-only directory.
     pub digest: Option<[u8; 32]>,
 }
 

@@ -153,7 +153,9 @@ impl Inspector {
         let is_hashed = !item.is_written && meta.is_file() && meta.len() <= MAX_HASHED_BYTES;
         let content = is_hashed.then(|| std::fs::read(&real)).and_then(Result::ok);
         Ok(Found::Data(Data {
-            digest: content.map(|bytes| Sha256::digest(bytes).into()),
+            digest: content
+                .map(|bytes| Sha256::digest(bytes).into())
+                .or_else(|| crate::feature::standby::listing::digest(item, &real)),
             is_file: meta.is_file(),
             is_empty: stead_transfer::is_empty(&real)?,
             identity: format!("{}:{}:{}", boot.trim(), meta.dev(), meta.ino()),
