@@ -10,6 +10,7 @@
 //!
 //! The write that enters `Switch` decides that the standby owns the data. Before it, no task has run
 //! on the copy. `Switch` and `Undo` change only the replicated state, so they need neither node.
+//! A later undo is a second failover in the opposite direction, which `Retire` starts.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -38,7 +39,7 @@ pub enum FailoverPhase {
     Observe,
     /// Returns the jobs to the source.
     Undo,
-    /// Moves the data of the node that does not get the jobs to the trash.
+    /// Takes the data of the node that does not get the jobs out of use.
     Retire,
     /// `Retire` needs a node that is down. The operation continues when that returns.
     Waiting,
@@ -77,7 +78,7 @@ impl Phase for FailoverPhase {
             Self::Switch | Self::LateSwitch => "starting the jobs on the standby",
             Self::Observe => "waiting until the jobs are healthy",
             Self::Undo => "returning the jobs to their node",
-            Self::Retire => "moving the outdated data to the trash",
+            Self::Retire => "taking the outdated data out of use",
             Self::Waiting | Self::Done => "finishing",
         }
     }

@@ -1,5 +1,6 @@
 //! Failovers from standby copies. The server runs no job, and the job starts on node 1.
 
+mod back;
 mod faults;
 mod operations;
 

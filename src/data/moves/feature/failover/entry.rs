@@ -7,8 +7,9 @@ use stead_model::{Index, JobKey, NodeId};
 use stead_operation::phases::{FailoverPhase, Phase as _};
 use stead_state::State;
 use stead_state::records::Record;
-use stead_view::Failover;
+use stead_view::{Failover, Move};
 
+use super::back::{Back, OldData};
 use crate::feature::journal::Journal;
 use crate::feature::standby::age::Age;
 
@@ -39,6 +40,8 @@ pub(super) struct Entry {
     pub plan: Journal,
     /// Whether the operator has chosen the copy although the source may respond.
     pub is_forced: bool,
+    #[serde(default)]
+    pub back: Back,
     /// Whether the claims may keep the instances from being placed.
     pub has_blocked: bool,
     /// IDs of the operations that held the jobs, and were cancelled.
@@ -75,6 +78,16 @@ impl Entry {
         })
     }
 
+    /// Returns the latest failover that has changed the source of a set.
+    pub(super) fn last_switch(state: &State, set: &str) -> Option<Self> {
+        Self::all(state).into_iter().rfind(|it| it.set == set && it.reach == Reach::Committed)
+    }
+
+    /// Returns whether the failover that brought the jobs to their node has not succeeded.
+    pub(super) fn is_unproven(state: &State, set: &str) -> bool {
+        Self::last_switch(state, set).is_some_and(|it| it.view.status != Move::SUCCEEDED)
+    }
+
     pub(super) async fn save(&self, store: &Store) -> NodeApiResult<()> {
         Ok(store.0.put_record(&self.view.id, self, None).await.map(drop)?)
     }
@@ -82,6 +95,7 @@ impl Entry {
     /// Returns the node whose data is outdated once the failover is decided.
     pub(super) fn outdated(&self) -> Option<&NodeId> {
         match self.reach {
+            _ if self.back.old == OldData::Retired => None,
             Reach::Untouched => None,
             Reach::Promoted => Some(&self.plan.target),
             Reach::Committed => Some(&self.plan.source),

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! routes ──┐
-//!          ├──▶ plan ──▶ entry ──▶ run ──▶ preempt, allocs, retire
+//!          ├──▶ plan ──▶ entry ──▶ run ──▶ preempt, allocs, retire, back
 //! trigger ─┘
 //! ```
 //!
@@ -10,6 +10,7 @@
 //! same claims. `FailoverPhase` has the order of its steps.
 
 mod allocs;
+mod back;
 pub(super) mod departure;
 mod entry;
 mod plan;

@@ -92,6 +92,7 @@ pub(super) async fn prepare(
         revision,
         plan,
         is_forced: occasion == Occasion::Forced,
+        back: super::back::Back::default(),
         has_blocked: false,
         held: Vec::new(),
         cancelled: Vec::new(),

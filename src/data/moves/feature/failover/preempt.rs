@@ -1,11 +1,12 @@
 //! Ends the operations that hold the jobs of a failover, and cannot finish without the lost node.
 //!
 //! Each is cancelled, and cancelled again once its undo is stuck, as an operator would. No pass runs
-//! during an operation, so the copy has the data from before it.
+//! during an operation, so the copy has the data from before it. A planned failover ends only the wait
+//! of the previous failover for healthy jobs.
 
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
-use stead_operation::Lease;
+use stead_operation::{Cause, Lease};
 use stead_state::State;
 
 use super::entry::Entry;
@@ -36,10 +37,21 @@ pub(super) async fn run(
     entry: &mut Entry,
     wanted: &Lease,
 ) -> NodeApiResult<()> {
+    let cause = Cause::Failed(format!("{} cancelled it", wanted.holder()));
+    // A node whose disk has failed responds throughout its automatic failover.
+    let mut was_silent = !entry.view.automatic;
     loop {
         let mut leases = Lease::all(&store.0.state());
         leases.retain(|it| it.id != wanted.id && it.overlap(wanted).is_some());
         let mut moves = uncommitted_moves(store, &entry.plan)?;
+        let is_previous = |it: &Lease| {
+            Entry::find(&store.0.state(), &it.id).is_some_and(|it| it.set == entry.set)
+        };
+        let (previous, mut leases): (Vec<_>, Vec<_>) = leases.into_iter().partition(is_previous);
+        if entry.view.lossless {
+            leases.clear();
+            moves.clear();
+        }
         if note(entry, &leases, &moves) {
             entry.save(store).await?;
         }
@@ -47,17 +59,22 @@ pub(super) async fn run(
         moves.retain(|it| it.step != Step::Abort || it.target == entry.plan.target);
         let ids: Vec<String> = leases
             .into_iter()
+            .chain(previous)
             .map(|it| it.id)
             .chain(moves.into_iter().map(|it| it.view.id))
             .collect();
         if ids.is_empty() {
             return Ok(());
         }
-        if !entry.is_forced && responds(cx, store, &entry.plan.source).await {
-            return Err(conflict(format!("node {} responds again", entry.view.from)));
+        if !entry.is_forced && !entry.view.lossless {
+            let is_silent = !responds(cx, store, &entry.plan.source).await;
+            if was_silent && !is_silent {
+                return Err(conflict(format!("node {} responds again", entry.view.from)));
+            }
+            was_silent = is_silent;
         }
         for id in ids {
-            if let Err(error) = cx.backups.engine.cancel(&id).await {
+            if let Err(error) = cx.backups.engine.cancel_with(&id, cause.clone()).await {
                 tracing::debug!(%id, %error, "operation cannot be cancelled for a failover yet");
             }
         }

@@ -1,12 +1,16 @@
 //! The last phase: the outdated data goes to the trash, and its node can become the standby.
 //!
 //! That data is the source's, or the standby's after an undo. It stays in place while the node with
-//! the current data is down, because it may then be the only copy.
+//! the current data is down, because it may then be the only copy, unless it can become the standby
+//! copy.
+
+use std::convert::Infallible;
 
 use stead_alert::{Alert, Event};
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
+use stead_model::fencing::LEAVING;
 use stead_model::trash::{RETENTION_DAYS, names};
 use stead_operation::feature::Operation as _;
 use stead_operation::feature::jobs::stop_allocs;
@@ -16,9 +20,10 @@ use stead_state::State;
 use stead_sys::error::ErrorKind;
 use stead_view::TrashEntry;
 
+use super::back::{self, OldData};
 use super::entry::{Entry, Reach};
 use super::run::Run;
-use super::{POLL_INTERVAL, allocs, is_up, responds};
+use super::{POLL_INTERVAL, PROBE_TIMEOUT, allocs, is_up, responds};
 use crate::feature::journal::Item;
 use crate::feature::leader::jobs;
 use crate::feature::leader::remote::Remote;
@@ -45,19 +50,39 @@ fn owner(state: &State, entry: &Entry) -> Option<NodeId> {
     state.node(&id).is_some().then_some(id)
 }
 
+/// Returns whether the old data becomes the copy even if the new node is lost. An operator who has
+/// given up writes by a command also decides on a return to them.
+fn stands_in(state: &State, entry: &Entry) -> bool {
+    (entry.view.lossless || entry.view.automatic) && back::is_usable(state, entry)
+}
+
 /// Returns the nodes that the next step needs.
 fn needed(state: &State, entry: &Entry) -> Vec<NodeId> {
     let is_gone = state.node(&entry.plan.source).is_none() && entry.reach == Reach::Promoted;
     if !entry.held.is_empty() && !is_gone {
         return vec![entry.plan.source.clone()];
     }
-    let Some(outdated) = entry.outdated() else { return Vec::new() };
-    std::iter::once(outdated.clone()).chain(owner(state, entry)).collect()
+    match entry.outdated().cloned() {
+        Some(node) if stands_in(state, entry) => vec![node],
+        Some(node) => std::iter::once(node).chain(owner(state, entry)).collect(),
+        None if back::is_due(state, entry) => {
+            vec![entry.plan.source.clone(), entry.plan.target.clone()]
+        }
+        None => Vec::new(),
+    }
 }
 
-/// Returns a node that is needed and down. A removed node can register again.
+/// Returns a node that is needed and down, or that the jobs cannot return to while it departs.
+/// A removed node can register again.
 pub(super) fn awaited(state: &State, entry: &Entry) -> Option<NodeId> {
-    needed(state, entry).into_iter().find(|node| !is_up(state, node))
+    let is_closed = |node: &NodeId| {
+        let is_return = entry.back.old == OldData::Retired && *node == entry.plan.source;
+        // The data of a stopping agent stays in place, because it may exit at any moment.
+        state.node(node).is_some_and(|it| {
+            (is_return && it.drain_strategy.is_some()) || it.attributes.contains_key(LEAVING)
+        })
+    };
+    needed(state, entry).into_iter().find(|node| !is_up(state, node) || is_closed(node))
 }
 
 /// Returns whether the needed nodes respond, or else are marked down.
@@ -70,7 +95,27 @@ async fn reach_nodes(run: &Run<'_>) -> bool {
     awaited(&run.store.0.state(), &run.entry).is_none()
 }
 
+/// Opens the way back while the jobs are observed. [`run`] repeats the work, and reports a failure.
+pub(super) async fn early(run: &mut Run<'_>) -> Infallible {
+    while !matches!(clear(run).await, Ok(FailoverPhase::Done)) {
+        tokio::time::sleep(PROBE_TIMEOUT).await;
+    }
+    std::future::pending().await
+}
+
 pub(super) async fn run(run: &mut Run<'_>) -> NodeApiResult<FailoverPhase> {
+    if clear(run).await? == FailoverPhase::Waiting || !reach_nodes(run).await {
+        return Ok(FailoverPhase::Waiting);
+    }
+    if run.entry.back.is_due {
+        Box::pin(run.fail_back()).await?;
+    }
+    // An undo that has lost a node is repeated when the node returns.
+    Ok(if reach_nodes(run).await { FailoverPhase::Done } else { FailoverPhase::Waiting })
+}
+
+/// Takes the outdated data out of use, unless a needed node is down.
+async fn clear(run: &mut Run<'_>) -> NodeApiResult<FailoverPhase> {
     let store = run.store;
     if !reach_nodes(run).await {
         return Ok(FailoverPhase::Waiting);
@@ -86,24 +131,53 @@ pub(super) async fn run(run: &mut Run<'_>) -> NodeApiResult<FailoverPhase> {
         }
     }
     let Some(node) = run.entry.outdated().cloned() else { return Ok(FailoverPhase::Done) };
+    // A new leader may repeat this step while the next failover returns the jobs to the node.
+    if Set::find(&store.0.state(), &run.entry.set).is_some_and(|it| !it.outdated.contains(&node))
+        && store.0.state().record::<OutdatedVolumes>(&run.entry.view.id).is_none()
+    {
+        (run.entry.back.old, run.entry.back.copy) = (OldData::Retired, None);
+        return Ok(FailoverPhase::Done);
+    }
     let is_current = allocs::claimed_nodes(store, &run.entry.plan).contains(&node);
-    if is_current || owner(&store.0.state(), &run.entry).is_none_or(|it| it == node) {
+    // A job must not start in a place whose data was renamed into the copy.
+    let is_renamed = run.entry.view.lossless && run.entry.back.old == OldData::Demoted;
+    let stood_in = stands_in(&store.0.state(), &run.entry);
+    let is_only =
+        owner(&store.0.state(), &run.entry).map_or(!stood_in && !is_renamed, |it| it == node);
+    if is_current || is_only {
+        run.entry.back.copy = None;
         run.remote(&node).call::<Vec<String>>(Action::Resume).await?;
         let name = run.remote(&node).lookup()?.name.clone();
         run.entry.warn(format!("the data on {name} stays in place, because no other node has it"));
     } else {
+        check_cancelled(run)?;
+        Box::pin(run.demote()).await?;
+        if stood_in && run.entry.back.copy.is_none() {
+            return Err(fail(ErrorKind::Unavailable, "failed to keep the old data as the copy"));
+        }
         discard(run, &node).await?;
     }
     match store.0.delete_record::<OutdatedVolumes>(&run.entry.view.id).await {
         Ok(_) | Err(ServerError::NotFound(_)) => {}
         Err(error) => return Err(error.into()),
     }
-    run.update_set(|set| set.outdated.retain(|it| *it != node)).await.map(|()| FailoverPhase::Done)
+    let is_usable = back::is_usable(&store.0.state(), &run.entry);
+    let released = run.update_set(|set| {
+        if set.outdated.remove(&node) && is_usable && set.copy.is_none() && set.failover.is_none() {
+            // The epoch ends a pass that was planned without this copy.
+            set.copy = run.entry.back.copy.clone().map(|it| it.0);
+            (set.next, set.epoch) = (None, set.epoch + 1);
+            set.error.clear();
+        }
+    });
+    released.await?;
+    (run.entry.back.old, run.entry.back.copy) = (OldData::Retired, None);
+    run.entry.save(store).await.map(|()| FailoverPhase::Done)
 }
 
-async fn discard(run: &mut Run<'_>, node: &NodeId) -> NodeApiResult<()> {
-    let (store, engine, entry) = (run.store, &run.cx.backups.engine, &run.entry);
-    // An abandoned restore completes or undoes its swap when the node returns.
+/// An abandoned restore completes or undoes its swap when the node returns.
+fn check_cancelled(run: &Run<'_>) -> NodeApiResult<()> {
+    let (engine, entry) = (&run.cx.backups.engine, &run.entry);
     let running = entry
         .cancelled
         .iter()
@@ -113,6 +187,11 @@ async fn discard(run: &mut Run<'_>, node: &NodeId) -> NodeApiResult<()> {
         let text = format!("{} {:.8} has not ended", other.kind, other.id);
         return Err(fail(ErrorKind::Unavailable, text));
     }
+    Ok(())
+}
+
+async fn discard(run: &mut Run<'_>, node: &NodeId) -> NodeApiResult<()> {
+    let (store, engine, entry) = (run.store, &run.cx.backups.engine, &run.entry);
     let mut items = entry.plan.items.clone();
     items.retain(|item| item.is_written);
     for item in &mut items {

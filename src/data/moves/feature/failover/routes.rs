@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use stead_feature::{Store, fail};
+use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, JobKey, NodeId};
 use stead_operation::Lease;
+use stead_operation::feature::jobs::is_up as is_job_up;
 use stead_operation::phases::{FailoverPhase, Phase as _};
 use stead_state::State;
 use stead_sys::error::{Error, ErrorKind};
@@ -23,6 +24,8 @@ use crate::feature::{Moves, conflict};
 /// Number of ended failovers that are listed.
 const MAX_ENDED: usize = 20;
 const ID_LENGTH: usize = 8;
+/// Time within which a second command for jobs that have started counts as a repetition.
+const REPETITION_SECS: i64 = 30;
 
 /// Returns the failover with this ID, or all if it is empty.
 pub(crate) fn list(cx: &Moves, store: &Store, id: &str) -> NodeApiResult<Vec<Failover>> {
@@ -59,7 +62,29 @@ fn view(cx: &Moves, state: &State, entry: &Entry) -> Failover {
         None if status.error.is_empty() => status.phase,
         None => format!("{}; retrying after: {}", status.phase, status.error),
     };
+    let is_undo = |it: &Entry| it.back.undoes.as_ref() == Some(&entry.view.id);
+    if entry.back.is_due
+        && let Some(undo) = Entry::all(state).into_iter().rfind(is_undo)
+    {
+        add_undo(&mut view, self::view(cx, state, &undo));
+    }
     view
+}
+
+/// Adds the progress or the result of the failover that undoes `view`.
+fn add_undo(view: &mut Failover, undo: Failover) {
+    match undo.status.as_str() {
+        Move::RUNNING => {
+            view.phase = format!("returning the jobs to {}", undo.to);
+            view.status = undo.status;
+        }
+        Move::SUCCEEDED => Move::FAILED.clone_into(&mut view.status),
+        Move::UNHEALTHY => {
+            view.warnings.push(format!("the failover was undone: {}", view.error));
+            (view.to, view.error) = (undo.to, undo.error);
+        }
+        _ => view.warnings.push(format!("failed to undo the failover: {}", undo.error)),
+    }
 }
 
 pub(crate) async fn start(
@@ -78,6 +103,7 @@ pub(crate) async fn start(
     let set = sets.into_iter().find(|set| set.source == source);
     if let Some(set) = &set {
         check_idle(&state, &set.id)?;
+        check_previous(cx, &state, set)?;
     }
     let occasion = if request.from_copy {
         Occasion::Forced
@@ -154,15 +180,9 @@ fn without_copy(
     from: String,
 ) -> NodeApiResult<Failover> {
     let set = Set::of_job(state, &job.key()).into_iter().find(|set| set.source == *source);
-    let latest =
-        set.as_ref().and_then(|set| Entry::all(state).into_iter().rfind(|it| it.set == set.id));
-    let running = latest.filter(|it| it.step.is_active() && it.plan.target == *source);
-    if let Some(Entry { view, .. }) = running.filter(|_| is_up(state, source)) {
-        let text = format!("failover {} to {from} is in progress", view.id);
-        return Err(Error::conflict(text).hint("see `stead operation list`").into());
-    }
+    let latest = set.as_ref().and_then(|set| Entry::last_switch(state, &set.id));
     let copy = set.and_then(|set| set.copy).filter(|it| !is_up(state, &it.plan.target));
-    let error = copy.map_or_else(
+    let mut error = copy.map_or_else(
         || format!("job {} has no standby copy", job.id),
         |it| format!("the standby copy of job {} is on {}, which is down", job.id, it.plan.view.to),
     );
@@ -170,6 +190,17 @@ fn without_copy(
         return Err(conflict(format!(
             "{error}; hint: {from} is up, so `stead job move` can move the job without a loss"
         )));
+    }
+    if let Some(entry) = latest {
+        let Failover { id, from: old, .. } = &entry.view;
+        let place = if entry.outdated().is_some() && entry.step != FailoverPhase::Done {
+            format!(
+                "is still on {old}; to return to it, purge {from} and run `stead job release-volumes`"
+            )
+        } else {
+            format!("may be in the trash of {old}; see `stead trash list`")
+        };
+        error = format!("{error} (its data from before failover {id} {place})");
     }
     let ready = state.nodes().filter(|node| node.is_ready());
     let to = ready.min_by_key(|it| {
@@ -185,6 +216,26 @@ fn without_copy(
         error,
         ..Failover::default()
     })
+}
+
+/// Refuses a repeated command, and has the caller retry while the old data becomes the copy.
+fn check_previous(cx: &Moves, state: &State, set: &Set) -> NodeApiResult<()> {
+    let Some(entry) = Entry::last_switch(state, &set.id) else { return Ok(()) };
+    let Failover { id, to, started, .. } = &entry.view;
+    let text = format!("failover {id} to {to} is in progress");
+    let hint = "see `stead operation list`";
+    if entry.step == FailoverPhase::Observe
+        && now().saturating_sub(*started) < REPETITION_SECS
+        && set.jobs.iter().all(|key| is_job_up(state, key))
+    {
+        return Err(Error::conflict(text).hint(hint).into());
+    }
+    let is_stuck = cx.backups.engine.status(id).is_some_and(|it| it.stuck);
+    let is_demoting = entry.back.copy.is_some() && retire::awaited(state, &entry).is_none();
+    if set.copy.is_none() && is_demoting && !is_stuck {
+        return Err(Error::unavailable(text).hint(hint).into());
+    }
+    Ok(())
 }
 
 fn check_idle(state: &State, set: &str) -> NodeApiResult<()> {

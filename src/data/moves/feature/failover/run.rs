@@ -1,12 +1,14 @@
 //! Performs the phases of one failover. [`FailoverPhase`] has their order.
 
+use std::time::Duration;
+
 use futures::FutureExt as _;
 use serde_json::json;
 use stead_alert::{Alert, Event};
-use stead_feature::{Store, fail};
+use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
-use stead_model::NodeId;
-use stead_operation::feature::jobs::stop_allocs;
+use stead_model::{JobKey, NodeId};
+use stead_operation::feature::jobs::{is_up as is_job_up, stop_allocs};
 use stead_operation::feature::{Operation, Request};
 use stead_operation::phases::{FailoverPhase, Phase as _};
 use stead_operation::{Cause, Lease};
@@ -15,9 +17,10 @@ use stead_sys::tasks::CancellationToken;
 use stead_update::feature::release_images;
 use stead_view::Move;
 
-use super::entry::{Entry, Reach};
+use super::entry::{Entry, NODE_ID_PREFIX, Reach};
 use super::{allocs, is_up, plan, preempt, responds, retire};
 use crate::feature::leader::claims::{self, Placement};
+use crate::feature::leader::plan::standby::Source;
 use crate::feature::leader::remote::Remote;
 use crate::feature::leader::{images, jobs};
 use crate::feature::protocol::Action;
@@ -25,12 +28,20 @@ use crate::feature::standby::age;
 use crate::feature::standby::record::Set;
 use crate::feature::{Moves, conflict, fence, replica};
 
+/// Time for the tasks of a rejected source to stop. On a hung disk, they never do.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
 pub(super) async fn drive(cx: &Moves, store: &Store, id: String) -> NodeApiResult<()> {
     // A new leader may not have applied the last write of the journal yet.
     store.0.propose(stead_state::Operation::Noop).await?;
     let Some(mut entry) = Entry::find(&store.0.state(), &id) else { return Ok(()) };
     let store = &Store(store.0.for_holder(&id));
     if entry.step == FailoverPhase::Waiting {
+        // The jobs may have recovered, or been stopped, while a node was down.
+        let state = store.0.state();
+        let is_down =
+            |key: &JobKey| state.job(key).is_some_and(|it| !it.stop) && !is_job_up(&state, key);
+        entry.back.is_due &= entry.back.healthy.iter().any(is_down);
         entry.step = FailoverPhase::Retire;
         entry.save(store).await?;
     }
@@ -59,7 +70,8 @@ impl Operation for Run<'_> {
     }
 
     fn is_urgent(&self) -> bool {
-        !self.entry.view.lossless || self.entry.reach != Reach::Untouched
+        let Entry { view, reach, back, .. } = &self.entry;
+        !view.lossless || view.automatic || back.undoes.is_some() || *reach != Reach::Untouched
     }
 
     async fn perform(&mut self, _: &Store) -> NodeApiResult<Option<FailoverPhase>> {
@@ -145,6 +157,9 @@ impl Run<'_> {
         };
         let set = Set::update(self.store, &entry.set, take).await?;
         plan::check_source(self.store, &entry.plan)?;
+        if entry.back.undoes.is_some() {
+            return Ok(set);
+        }
         let copied = plan::of_copy(self.cx, self.store, &set).await?;
         let is_same = copied.is_some_and(|it| {
             it.target == entry.plan.target
@@ -155,10 +170,8 @@ impl Run<'_> {
     }
 
     async fn begin(&mut self) -> NodeApiResult<FailoverPhase> {
-        if !self.entry.view.lossless {
-            let wanted = self.lease();
-            preempt::run(self.cx, self.store, &mut self.entry, &wanted).await?;
-        }
+        let wanted = self.lease();
+        preempt::run(self.cx, self.store, &mut self.entry, &wanted).await?;
         if self.entry.cancelled.is_empty() {
             self.entry.interrupted.clear();
         }
@@ -179,26 +192,65 @@ impl Run<'_> {
         self.replica().pass(pass).boxed().await.map(drop)
     }
 
+    /// Selects the plan of the last passes. That of a former source's data lacks the read-only
+    /// items, and an undo may have no copy at all.
+    async fn replan(&mut self, set: &Set) -> NodeApiResult<()> {
+        let (cx, store, target) = (self.cx, self.store, &self.entry.plan.target);
+        let is_undo = self.entry.back.undoes.is_some();
+        let copied =
+            if set.standby() == Some(target) { plan::of_copy(cx, store, set).await? } else { None };
+        let mut plan = match copied {
+            Some(plan) if !is_undo && !plan.view.id.starts_with(NODE_ID_PREFIX) => plan,
+            copied => {
+                let source = Source::select(cx, store, &set.owner, &set.source).boxed().await?;
+                let mut plan =
+                    source.fit(cx, store, &self.remote(target).lookup()?).boxed().await?.plan;
+                plan.view.id.clone_from(&set.id);
+                plan.pins = images::prepare(&images::Pulls::new(cx, store, &plan)).boxed().await?;
+                let announced = self.update_set(|set| {
+                    if let Some((copy, copied)) = set.copy.as_mut().zip(copied.as_ref()) {
+                        copy.plan.clone_from(copied);
+                    }
+                    set.next = Some(plan.clone());
+                    set.holders.insert(target.clone());
+                });
+                announced.await?;
+                plan
+            }
+        };
+        let entry = &mut self.entry;
+        entry.revision = std::mem::replace(&mut plan.planned_index, entry.plan.planned_index);
+        plan.view.id.clone_from(&entry.plan.view.id);
+        allocs::refresh(store, &mut plan);
+        entry.back.healthy = plan.jobs();
+        entry.back.healthy.retain(|key| {
+            let runs = plan.instances.iter().any(|it| it.should_run && it.job == *key);
+            !is_undo && runs && is_job_up(&store.0.state(), key)
+        });
+        entry.plan = plan;
+        cx.backups.engine.extend(store, self.lease()).await
+    }
+
     /// Returns once the jobs are stopped, and the copy has their last write.
     async fn drain(&mut self) -> NodeApiResult<()> {
         let (cx, store) = (self.cx, self.store);
         let set = self.take_set().await?;
         if !self.entry.has_blocked {
-            let copied = plan::of_copy(cx, store, &set).await?;
-            self.entry.revision = copied.map_or(self.entry.revision, |it| it.planned_index);
-            allocs::refresh(store, &mut self.entry.plan);
+            self.replan(&set).boxed().await?;
             self.pass().await?;
             let pins = images::prepare(&images::Pulls::new(cx, store, &self.entry.plan)).await?;
             self.entry.plan.pins = pins;
             release_images(&cx.updates, &self.remote(&self.entry.plan.target).lookup()?).await;
-            plan::check_complete(cx, store, &set, &self.entry.plan).boxed().await?;
+            if self.entry.back.undoes.is_none() {
+                plan::check_complete(cx, store, &set, &self.entry.plan).boxed().await?;
+            }
         }
         cx.backups.engine.mute(&self.lease()).await;
         self.block().await?;
         let plan = &self.entry.plan;
         let source = self.remote(&plan.source);
-        jobs::await_batch_runs(store, plan).await?;
-        stop_allocs(store, |state| jobs::on_source(state, plan)).await?;
+        source.watched(jobs::await_batch_runs(store, plan)).await?;
+        source.watched(stop_allocs(store, |state| jobs::on_source(state, plan))).await?;
         // An allocation also ends when it is lost, while its tasks still run.
         source.call::<()>(Action::CheckUnused(plan.items.clone())).await?;
         self.pass().await?;
@@ -231,10 +283,12 @@ impl Run<'_> {
         let plan = &self.entry.plan;
         if is_reachable {
             let stopped = stop_allocs(store, |state| jobs::on_source(state, plan));
-            let source = self.remote(&plan.source);
-            source.watched(stopped).await?;
-            if !responds(cx, store, &plan.source).await {
-                return Err(fail(ErrorKind::Unavailable, "the old node no longer responds"));
+            let stopped = self.remote(&plan.source).watched(stopped);
+            let has_stopped =
+                matches!(tokio::time::timeout(STOP_TIMEOUT, stopped).await, Ok(Ok(())))
+                    && responds(cx, store, &plan.source).await;
+            if !has_stopped && allocs::has_fenced(&store.0.state(), plan) {
+                fence::revoke_and_wait(cx, store, &self.entry.view.id, &plan.source, &keys).await?;
             }
         }
         allocs::give_up(store, plan).await?;
@@ -251,6 +305,7 @@ impl Run<'_> {
         for (item, placed) in self.entry.plan.items.iter_mut().zip(promoted.items) {
             item.target_path = placed.target_path;
         }
+        self.entry.back.copy = self.describe_old_data().boxed().await;
         Ok(())
     }
 
@@ -294,6 +349,9 @@ impl Run<'_> {
         });
         released.await?;
         allocs::refresh(store, &mut self.entry.plan);
+        if self.entry.back.undoes.is_some() {
+            self.readmit(self.entry.plan.target.clone()).await?;
+        }
         for notice in self.entry.plan.pin_notices() {
             self.entry.warn(notice);
         }
@@ -302,7 +360,7 @@ impl Run<'_> {
 
     async fn observe(&mut self) -> NodeApiResult<()> {
         let view = &self.entry.view;
-        if view.automatic {
+        if view.automatic && !view.lossless {
             let title = format!("Job {} failed over to {}", view.jobs.join(", "), view.to);
             let detail = format!(
                 "Node {} was lost. The copy was {} s old, and later writes are missing. They go to \
@@ -314,13 +372,24 @@ impl Run<'_> {
             self.cx.backups.engine.alerts().notify(alert, &view.id).await;
         }
         retire::note_trash(self, self.entry.plan.target.clone()).await;
-        let plan = &self.entry.plan;
-        jobs::await_started(self.store, plan).await?;
-        jobs::await_healthy(self.cx, self.store, plan).await?;
+        let judge = Run { cx: self.cx, store: self.store, entry: self.entry.clone() };
+        let plan = &judge.entry.plan;
+        let healthy = async {
+            jobs::await_started(judge.store, plan).await?;
+            jobs::await_healthy(judge.cx, judge.store, plan).await
+        };
+        let verdict = tokio::select! {
+            verdict = healthy => verdict,
+            Err(error) = judge.watch_crashes().boxed() => Err(error),
+            never = retire::early(self).boxed() => match never {},
+        };
+        let has_failed = verdict.as_ref().is_err_and(|it| it.kind != ErrorKind::Unavailable);
+        self.entry.back.is_due = has_failed && !self.entry.back.healthy.is_empty();
+        verdict?;
         jobs::place(self.store, plan, Placement::Moved).await
     }
 
-    async fn undo(&self) -> NodeApiResult<()> {
+    async fn undo(&mut self) -> NodeApiResult<()> {
         let (store, entry) = (self.store, &self.entry);
         if entry.reach == Reach::Promoted {
             retire::mark(store, entry).await?;
@@ -340,6 +409,11 @@ impl Run<'_> {
                 (set.next, set.copy, set.epoch) = (None, None, set.epoch + 1);
             }
         });
-        released.await
+        released.await?;
+        if entry.has_blocked && entry.view.lossless {
+            let source = entry.plan.source.clone();
+            self.readmit(source).await?;
+        }
+        Ok(())
     }
 }

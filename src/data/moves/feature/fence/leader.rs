@@ -35,8 +35,8 @@ struct Revocation {
 pub(crate) struct Grantor {
     /// The ledger of this server, with its term. Never held across an await.
     ledger: Mutex<Option<(u64, Ledger)>>,
-    /// The time of this server's election, if it found no leader after its start.
-    cold_start: OnceLock<Duration>,
+    /// The term and the time of this server's election, if it found no leader after its start.
+    cold_start: OnceLock<(u64, Duration)>,
 }
 
 impl Grantor {
@@ -62,8 +62,8 @@ pub(crate) async fn note_cold_start(cx: Arc<Moves>) {
     while !raft.is_led() || raft.last_contact() > RENEWAL_INTERVAL {
         tokio::time::sleep(RENEWAL_INTERVAL).await;
     }
-    if raft.leadership().borrow().is_leader() {
-        cx.grantor.cold_start.get_or_init(uptime);
+    if let Some(term) = raft.leadership().borrow().term() {
+        cx.grantor.cold_start.get_or_init(|| (term, uptime()));
     }
 }
 
@@ -192,9 +192,10 @@ pub(crate) fn is_lost(cx: &Moves, store: &Store, set: &Set) -> bool {
     }
     let (state, node, jobs) = (store.0.state(), &set.source, Vec::from_iter(set.jobs.clone()));
     let wait = wait(&state, set).to_std();
+    let term = store.0.raft().leadership().borrow().term();
+    let cold_start = cx.grantor.cold_start.get().filter(|it| Some(it.0) == term);
     let is_overdue = cx.grantor.with(store, |ledger, now| {
-        let is_booting =
-            cx.grantor.cold_start.get().is_some_and(|at| now < *at + wait.min(BOOT_WAIT));
+        let is_booting = cold_start.is_some_and(|(_, at)| now < *at + wait.min(BOOT_WAIT));
         ledger.is_overdue(node, now, has_flag(&state, node, LEAVING).then_some(wait))
             && (!is_booting || ledger.knows(node))
     });

@@ -35,3 +35,8 @@ pub(crate) async fn offer(cx: &Moves, id: &str) -> NodeApiResult<()> {
     local.client.unpark_volumes(id).await.map_err(internal)?;
     local.release().await
 }
+
+/// Keeps tasks off the data that a failover has replaced, until the leader releases it.
+pub(crate) async fn hold(cx: &Moves, id: &str, items: &[Item]) -> NodeApiResult<()> {
+    Local { cx, client: cx.node()?, id }.hold_outdated(items).await
+}

@@ -19,11 +19,13 @@ use stead_feature::calls::{json_body, read_json};
 use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
+use stead_sys::error::ErrorKind;
 
 pub(crate) use self::pass::{Pass, Passed};
 use self::protocol::Call;
-pub(crate) use self::protocol::StandbyCopy;
+pub(crate) use self::protocol::{Demotion, Original, Roots, StandbyCopy};
 use super::Moves;
+use super::journal::Item;
 use super::leader::remote::Remote;
 
 /// The leader's handle to the data of one set.
@@ -60,6 +62,21 @@ impl<'a> Set<'a> {
         operation: &str,
     ) -> NodeApiResult<StandbyCopy> {
         self.peer(node, "").call(Call::Promote { operation: operation.to_owned() }).await
+    }
+
+    /// Returns the roots of data that is in use on `node`.
+    pub(crate) async fn identify(self, node: &NodeId, items: &[Item]) -> NodeApiResult<Roots> {
+        self.peer(node, "").call(Call::Identify { items: items.to_vec() }).await
+    }
+
+    /// Turns the data of a former source into its copy, and returns whether that is complete. It can
+    /// be repeated until the data is retired.
+    pub(crate) async fn demote(self, node: &NodeId, request: Demotion) -> NodeApiResult<bool> {
+        match self.peer(node, "").call(Call::Demote(request)).await {
+            // A node of version 0.3.0 cannot decode the request.
+            Err(error) if error.kind == ErrorKind::Invalid => Ok(false),
+            result => result,
+        }
     }
 
     /// Stops the node's worker and removes its copy, with `keep` to the trash. It can be repeated.

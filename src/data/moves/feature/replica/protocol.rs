@@ -61,10 +61,34 @@ pub(super) enum Call {
     Discard {
         keep: bool,
     },
+    /// Returns whether the node has a complete copy afterwards.
+    Demote(Demotion),
+}
+
+/// The request to turn the data of a former source into its copy.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Demotion {
+    /// The failover, which owns the hold on the data.
+    pub operation: String,
+    /// The `target_path` of each item has its data.
+    pub copy: StandbyCopy,
+    /// Those of the new source.
+    pub roots: Roots,
+    pub original: Original,
+}
+
+/// The need for the data in its place, from where it goes to the trash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Original {
+    /// It has writes that no other node has.
+    Required,
+    /// It stays if the disk has the space for both.
+    Wanted,
+    Unwanted,
 }
 
 /// By name of the item.
-pub(super) type Roots = BTreeMap<String, Root>;
+pub(crate) type Roots = BTreeMap<String, Root>;
 
 /// A position in the batches of one worker of the source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use super::protocol::Roots;
 
 /// The directory or file of an item on the source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Root {
+pub(crate) struct Root {
     /// The inode number and the creation time of a directory. Device numbers change with a reboot.
     pub identity: Option<(u64, Option<Duration>)>,
     pub is_empty: bool,

@@ -85,8 +85,11 @@ pub(crate) async fn discard(cx: &Moves, store: &Store, id: &str) -> NodeApiResul
 
 /// Returns the nodes that are up, and whose part of the set is not needed.
 fn surplus(state: &State, set: &Set) -> Vec<NodeId> {
-    let is_needed =
-        |node: &NodeId| !set.is_retired && (*node == set.source || set.standby() == Some(node));
+    // The data of a former source is the base of its first pass.
+    let needed = [Some(&set.source), set.standby(), set.preferred.as_ref()];
+    let is_needed = |node: &NodeId| {
+        !set.is_retired && (needed.contains(&Some(node)) || set.outdated.contains(node))
+    };
     set.holders
         .iter()
         .filter(|node| !is_needed(node) && duty::is_up(state, node))

@@ -1,5 +1,6 @@
 //! A node's part of standby copies. The requests of one set run one at a time, and each to its end.
 
+mod demote;
 mod manifest;
 mod promote;
 mod source;
@@ -187,6 +188,7 @@ impl Local<'_> {
             Call::Commit { batches, copy, roots } if is_standby => {
                 json!(self.commit(session, batches, copy, roots).await?)
             }
+            Call::Demote(request) => json!(self.demote(session, request).await?),
             Call::Describe => json!(self.describe().await?),
             Call::CheckPromotion => json!(self.check_promotion().await?),
             Call::Promote { operation } => json!(self.promote(session, operation).await?),

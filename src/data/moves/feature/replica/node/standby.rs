@@ -84,7 +84,11 @@ impl Local<'_> {
 
     /// Returns the directory for the copy of each item, if possible on the file system of its place.
     /// Each generation has its own, so an app that starts over on a new disk overwrites no copy.
-    async fn directories(self, items: &[Item], roots: &Roots) -> NodeApiResult<Vec<PathBuf>> {
+    pub(super) async fn directories(
+        self,
+        items: &[Item],
+        roots: &Roots,
+    ) -> NodeApiResult<Vec<PathBuf>> {
         let inspector = Inspector::new(self.cx, &[]).await?;
         let (volumes_dir, mut dirs) = (self.client.dynamic_volumes().await.1, Vec::new());
         for (index, item) in items.iter().enumerate() {
