@@ -29,6 +29,10 @@ pub struct Sleepers {
     pub routes: BTreeSet<String>,
     /// The routes of the jobs with a stopped service.
     pub stopped: BTreeSet<String>,
+    /// The routes of the jobs that move to another node. Their requests wait for an instance.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub moving: BTreeSet<String>,
 }
 
 /// An allocation that may sleep.

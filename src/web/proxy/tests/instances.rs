@@ -132,3 +132,19 @@ fn a_busy_connection_to_another_proxy_is_replaced() {
     eventually("another connection is used", || again(&mut client, GET).ends_with('1'));
     eventually("the first one is closed", || open.load(SeqCst) == 1);
 }
+
+#[test]
+fn a_request_waits_for_a_job_that_moves() {
+    let mut proxy = Harness::new(vec![route("a", Rule::Any, &[])]);
+    assert_eq!(code(&proxy.call("GET /", "")), "503");
+    proxy.table.extensions.sleepers.moving.insert("a".into());
+    proxy.apply();
+    let mut client = proxy.send(POST);
+    let timeout = client.read_timeout().unwrap();
+    client.set_read_timeout(Some(std::time::Duration::from_millis(300))).unwrap();
+    assert_eq!(message(&mut client), "");
+    client.set_read_timeout(timeout).unwrap();
+    proxy.table.http[0].service.backends = vec![echo("A").0];
+    proxy.apply();
+    assert!(message(&mut client).ends_with("bodyA"));
+}

@@ -36,6 +36,9 @@ const MAX_REPEATS: u8 = 2;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Applies while another instance is left to try. It allows one lost SYN.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A request waits for a job that moves in these steps, for 30 seconds in total.
+const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_MOVE_RETRIES: u16 = 300;
 pub(crate) const NO_INSTANCE: Cause = "no healthy instance";
 const OVERLOADED: Cause = "too many requests in progress";
 
@@ -49,6 +52,7 @@ struct Attempts {
     avoids_pool: bool,
     /// Set once an instance that may have fallen asleep got a second attempt.
     has_rewoken: bool,
+    move_retries: u16,
 }
 
 struct Failure {
@@ -116,6 +120,9 @@ pub(crate) async fn forward(
         };
         let Some(Route { service, options, .. }) = current else { break };
         let picked = service.pick(&view.router.instances, pinned.as_deref(), &attempts.tried);
+        if picked.is_none() && attempts.await_move(&view, &route.name).await {
+            continue;
+        }
         let Some(pool) = picked.map(|position| &view.pools[position]) else { break };
         let Some(mut lease) = pool.lease() else { return failed(OVERLOADED, context) };
         if let Some(gates) = &view.router.gates
@@ -182,6 +189,19 @@ type Sent = Result<http::Response<Incoming>, Failure>;
 impl Attempts {
     fn has_alternative(&self, service: &Service) -> bool {
         self.tried.len() + 1 < service.members.len().min(MAX_INSTANCES)
+    }
+
+    /// Pauses if the job of `route` is between two nodes. Returns whether to try again.
+    async fn await_move(&mut self, view: &View, route: &str) -> bool {
+        let is_moving = view.router.gates.as_ref().is_some_and(|gates| gates.is_moving(route));
+        if !is_moving || self.move_retries == MAX_MOVE_RETRIES {
+            return false;
+        }
+        self.move_retries += 1;
+        // The new instance may be listed before it listens.
+        self.tried.clear();
+        Box::pin(tokio::time::sleep(MOVE_RETRY_INTERVAL)).await;
+        true
     }
 
     /// Allows another attempt at an instance that has just failed, if it may have fallen asleep.

@@ -41,6 +41,7 @@ pub(crate) struct Gates {
     by_address: HashMap<SocketAddr, Arc<Gate>>,
     routes: BTreeSet<String>,
     stopped: BTreeSet<String>,
+    moving: BTreeSet<String>,
 }
 
 /// An extension of a request that passes middlewares.
@@ -52,9 +53,10 @@ struct Mark {
 }
 
 impl Gates {
-    /// Returns `None` if no job sleeps. The gates of unchanged instances keep their state.
+    /// Returns `None` if no job sleeps or moves. The gates of unchanged instances keep their state.
     pub(crate) fn next(previous: Option<&Self>, sleepers: &Sleepers) -> Option<Arc<Self>> {
-        if sleepers.instances.is_empty() && sleepers.routes.is_empty() {
+        if sleepers.instances.is_empty() && sleepers.routes.is_empty() && sleepers.moving.is_empty()
+        {
             return None;
         }
         let by_address = sleepers.instances.iter().map(|(address, sleeper)| {
@@ -66,7 +68,12 @@ impl Gates {
             by_address: by_address.collect(),
             routes: sleepers.routes.clone(),
             stopped: sleepers.stopped.clone(),
+            moving: sleepers.moving.clone(),
         }))
+    }
+
+    pub(crate) fn is_moving(&self, route: &str) -> bool {
+        self.moving.contains(listed_name(route))
     }
 
     pub(crate) fn contains(&self, address: SocketAddr) -> bool {
@@ -109,7 +116,7 @@ impl Gates {
 
     /// Returns the response to a request that failed because its app did not wake.
     pub(crate) fn explain(&self, route: &str, cause: Cause, request: &Request) -> Option<Response> {
-        let route = stead_routes::routes::original_name(route).trim_end_matches("+http");
+        let route = listed_name(route);
         let cause = match cause {
             NO_INSTANCE | FAILED | NOT_RUNNING if self.stopped.contains(route) => STOPPED,
             NO_INSTANCE if self.routes.contains(route) => {
@@ -120,6 +127,11 @@ impl Gates {
         };
         Some(pages::failure(cause, request))
     }
+}
+
+/// Returns the name under which [`Sleepers`] lists any variant of a route.
+fn listed_name(route: &str) -> &str {
+    stead_routes::routes::original_name(route).trim_end_matches("+http")
 }
 
 /// Prepares a request for its middlewares.

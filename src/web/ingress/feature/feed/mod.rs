@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use stead_model::{Index, NodeId};
+use stead_model::{Index, JobKey, NodeId};
 use stead_routes::extensions::{ExtendedRoutes, ExtendedSettings};
 use stead_routes::middleware::Middleware;
 use stead_routes::routes::{GatewaySource, Problem, Source};
@@ -100,6 +100,9 @@ pub(crate) struct Feed {
     pub sleeping_jobs: BTreeMap<String, BTreeSet<String>>,
     /// Those of them that are stopped, or have a stopped service.
     pub stopped_sleepers: BTreeMap<String, BTreeSet<String>>,
+    /// The jobs that move to another node.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub moving_jobs: BTreeSet<JobKey>,
     /// Registrations that cannot be backends.
     pub problems: Vec<Problem>,
     /// The entry points' ports that jobs use.

@@ -46,7 +46,9 @@ pub(crate) async fn watch(
     node: Option<&NodeId>,
     query: &Query,
 ) -> Result<Feed, ServerError> {
-    let tables = [Table::Jobs, Table::Services, Table::Allocs, Table::Variables, Table::Nodes];
+    // `Salts` has the leases.
+    let tables =
+        [Table::Jobs, Table::Services, Table::Allocs, Table::Variables, Table::Nodes, Table::Salts];
     // Only a job or a registration can add the first route.
     let (tables, pause) = match query.known.as_deref() {
         Some("") => (&tables[..2], Some(IDLE_PAUSE)),

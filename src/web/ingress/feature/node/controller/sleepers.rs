@@ -1,7 +1,8 @@
-//! Lists the instances and routes of a table whose jobs may sleep.
+//! Lists the instances and routes of a table whose jobs may sleep, or are moving.
 //!
 //! Pure: no I/O, clock or randomness.
 
+use stead_model::JobKey;
 use stead_routes::extensions::ExtendedTable;
 use stead_routes::routes::RouteInfo;
 use stead_routes::table::Backend;
@@ -39,5 +40,9 @@ pub(super) fn sleepers(
         feed.stopped_sleepers.get(&route.namespace).is_some_and(|jobs| jobs.contains(&route.job))
     };
     found.stopped.extend(routes.iter().filter(is_stopped).map(|route| route.name.clone()));
+    let is_moving = |route: &&RouteInfo| {
+        feed.moving_jobs.contains(&JobKey::new(&route.namespace, route.job.as_str()))
+    };
+    found.moving.extend(routes.iter().filter(is_moving).map(|route| route.name.clone()));
     found
 }
