@@ -1,4 +1,5 @@
-//! `setup -host`, `setup -cluster` and `ssh://` addresses. The scenarios are in `tests/remote`.
+//! `setup -host`, `setup -cluster`, `server move` and `ssh://` addresses. The scenarios are in
+//! `tests/remote`.
 
 use std::path::Path;
 
@@ -17,6 +18,13 @@ fn scenario(name: &str, before: Option<&Path>) {
 #[test]
 fn a_workstation_builds_and_upgrades_a_cluster() {
     scenario("cluster", None);
+}
+
+#[test]
+fn a_server_moves_under_load_although_each_phase_is_killed() {
+    if require_program("pg_ctlcluster") {
+        scenario("move", None);
+    }
 }
 
 #[test]

@@ -7,11 +7,20 @@ pids() { for host in server1 server2 server3 client1; do agent_pid $host; done; 
 health() { stead operator autopilot health -address ssh://server1 -json | jq -er "$1"; }
 upgraded() { sed -n 's/^==> Upgrading .*(\(.*\))$/\1/p' output | xargs; }
 
+cat >server1/etc/stead/own.hcl <<'END'
+server { job_max_count = 7 }
+plugin "docker" {
+  config { allow_privileged = true }
+}
+END
 exits 0 'root@server1 has stead' follow 'Install or upgrade a host'
 exits 0 'open the RPC port' stead setup -host server2 -join ssh://server1 -dry-run
 [ ! -e server1/etc/stead/00-accept-nodes.hcl ]
 [ ! -e server2/bin/stead ]
 exits 0 'root@client1 has stead' follow 'Build a cluster'
+copied() { grep ' = ' "$1/etc/stead/00-copied.hcl" | xargs; }
+[ "$(copied server2)" = 'job_max_count = 7 allow_privileged = true' ]
+[ "$(copied client1)" = 'allow_privileged = true' ]
 eventually health '.Healthy and (.Voters | length) == 3'
 eventually prints 'client1 .* ready' follow 'Send commands'
 

@@ -30,11 +30,11 @@ exits() {
   fi
 }
 
-# Runs the shell blocks of a section of the guide.
+# follow HEADING [GUIDE]: runs the shell blocks of a section.
 follow() {
   local script
   script=$(awk -v heading="## $1" '/^## / { found = $0 == heading } /^```/ { code = !code; next } found && code' \
-    "$REPO/docs/guides/remote-hosts.md")
+    "$REPO/docs/guides/${2:-remote-hosts}.md")
   on laptop bash -ec "${script:?}"
 }
 

@@ -43,12 +43,25 @@ impl Shell {
         destination: &Destination,
         password: &dyn Fn() -> io::Result<String>,
     ) -> Result<Self, RemoteError> {
+        Self::become_root(&|script| Session::start(destination, script), password)
+    }
+
+    /// Like [`Self::open`], on this host.
+    #[doc(hidden)]
+    pub fn local(password: &dyn Fn() -> io::Result<String>) -> Result<Self, RemoteError> {
+        Self::become_root(&Session::local, password)
+    }
+
+    fn become_root(
+        start: &dyn Fn(&str) -> io::Result<Session>,
+        password: &dyn Fn() -> io::Result<String>,
+    ) -> Result<Self, RemoteError> {
         let script = format!(
             "[ \"$(id -u)\" = 0 ] || set -- sudo -S -p {PROMPT}; exec \"$@\" sh -c {} ready",
             ShellQuoted(&format!("{SET_PATH}; {INTERPRETER}"))
         );
         let failed = RemoteError::io("run ssh");
-        let mut session = Session::start(destination, &script).map_err(&failed)?;
+        let mut session = start(&script).map_err(&failed)?;
         while session.read_until(&[READY, PROMPT], RemoteError::NotRoot)? == PROMPT {
             let typed = password().map_err(|error| RemoteError::NotRoot(error.to_string()))?;
             writeln!(session.stream, "{}", typed.trim_end_matches('\n')).map_err(&failed)?;
@@ -77,7 +90,8 @@ impl Shell {
     }
 
     /// Sets `$dir` to a new private directory on a file system that allows execution.
-    pub(crate) fn create_dir(&mut self) -> Result<(), RemoteError> {
+    #[doc(hidden)]
+    pub fn create_dir(&mut self) -> Result<(), RemoteError> {
         self.send(
             "for base in /var/tmp /usr/local/bin /usr/lib; do clean; \
              dir=$(mktemp -d $base/.stead-setup.XXXXXX) && touch \"$dir/probe\" && \
@@ -97,6 +111,19 @@ impl Shell {
         ))?;
         self.write(bytes)?;
         self.collect("upload the file").map(drop)
+    }
+
+    /// Runs `script` with `bytes` as its stdin. It must succeed, and starts only once all bytes have
+    /// arrived in `$dir`.
+    #[doc(hidden)]
+    pub fn feed(
+        &mut self,
+        action: &'static str,
+        script: &str,
+        bytes: &[u8],
+    ) -> Result<(), RemoteError> {
+        self.upload("input", bytes)?;
+        self.output(action, &format!("exec <\"$dir/input\"; {script}")).map(drop)
     }
 
     fn start(&mut self, script: &str) -> Result<(), RemoteError> {

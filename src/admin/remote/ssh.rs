@@ -3,7 +3,7 @@
 use std::io::{self, Read as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::process::Child;
+use std::process::{Child, Command};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use stead_sys::command::command;
@@ -50,21 +50,32 @@ pub(crate) struct Session {
 impl Session {
     /// Runs `script` in `sh`. It must be one line without `!`, because the login shell may be csh.
     pub(crate) fn start(destination: &Destination, script: &str) -> io::Result<Self> {
-        let (stream, other) = UnixStream::pair()?;
         // `SendEnv` could pass tokens on.
         let environment = std::env::vars_os().filter(|(name, _)| {
             !["NOMAD_", "STEAD_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix))
         });
         let script = format!("exec 2>&1; {SET_PATH}; {script}");
-        let process = command("/bin/sh")
-            .args(["-c", LAUNCHER, "ssh"])
-            .args(OPTIONS)
-            .args(IS_BATCH.load(Ordering::Relaxed).then_some("-qoBatchMode=yes"))
-            .args(destination.user().map(|user| format!("-l{user}")))
-            .args(destination.port().map(|port| format!("-p{port}")))
-            .args(["--", destination.host()])
-            .arg(format!("exec sh -c {}", ShellQuoted(&script)))
-            .envs(environment)
+        Self::spawn(
+            command("/bin/sh")
+                .args(["-c", LAUNCHER, "ssh"])
+                .args(OPTIONS)
+                .args(IS_BATCH.load(Ordering::Relaxed).then_some("-qoBatchMode=yes"))
+                .args(destination.user().map(|user| format!("-l{user}")))
+                .args(destination.port().map(|port| format!("-p{port}")))
+                .args(["--", destination.host()])
+                .arg(format!("exec sh -c {}", ShellQuoted(&script)))
+                .envs(environment),
+        )
+    }
+
+    /// Runs `script` on this host, without `ssh`.
+    pub(crate) fn local(script: &str) -> io::Result<Self> {
+        Self::spawn(command("/bin/sh").arg("-c").arg(format!("exec 2>&1; {SET_PATH}; {script}")))
+    }
+
+    fn spawn(program: &mut Command) -> io::Result<Self> {
+        let (stream, other) = UnixStream::pair()?;
+        let process = program
             .stdin(OwnedFd::from(other.try_clone()?))
             .stdout(OwnedFd::from(other))
             .spawn()?;

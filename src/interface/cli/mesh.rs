@@ -77,7 +77,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
 }
 
 /// Waits until no node is pending or degraded, and prints the status.
-async fn settle(client: &Client) -> Outcome {
+pub(super) async fn settle(client: &Client) -> Outcome {
     let started = clock::monotonic();
     loop {
         let status = client.call(v1::mesh(), STATUS_CONTEXT).await?;

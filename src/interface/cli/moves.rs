@@ -122,14 +122,19 @@ pub(super) async fn job(args: JobArgs, client: &Client) -> Outcome {
 pub(super) async fn evacuate(client: &Client, from: &str, to: &str) -> Result<(), Failure> {
     let request =
         MoveRequest { from: from.to_owned(), to: to.to_owned(), ..MoveRequest::default() };
-    while let Some(started) = submit(client, &request, false).await? {
-        announce(&started, "Moving");
-        let ended = wait(client, &started.id).await?;
-        print_warnings(&ended, started.warnings.len());
-        check(&ended)?;
-        output::line(summary(&ended));
-    }
+    while complete(client, &request).await? {}
     Ok(())
+}
+
+/// Runs one move to its end. Returns false if there was nothing to move.
+pub(super) async fn complete(client: &Client, request: &MoveRequest) -> Result<bool, Failure> {
+    let Some(started) = submit(client, request, false).await? else { return Ok(false) };
+    announce(&started, "Moving");
+    let ended = wait(client, &started.id).await?;
+    print_warnings(&ended, started.warnings.len());
+    check(&ended)?;
+    output::line(summary(&ended));
+    Ok(true)
 }
 
 pub(super) async fn run(command: Command, client: &Client) -> Outcome {
@@ -258,7 +263,7 @@ fn list(moves: &[Move]) -> String {
 }
 
 /// Shows the progress of a move until it has a result, and returns it.
-async fn wait(client: &Client, id: &str) -> Result<Move, Failure> {
+pub(super) async fn wait(client: &Client, id: &str) -> Result<Move, Failure> {
     tokio::select! {
         ended = poll(client, id) => ended,
         Ok(()) = tokio::signal::ctrl_c() => {

@@ -19,6 +19,8 @@ mod consul;
 mod devices;
 pub mod error;
 mod extensions;
+#[doc(hidden)]
+pub mod flat;
 mod hcl1_compat;
 pub mod host_volumes;
 mod ingress;

@@ -25,6 +25,11 @@ fn path_of(volume: &str) -> String {
     format!("$(stead volume status -t '{{{{.HostPath}}}}' {volume})")
 }
 
+fn join(lab: &Machines) {
+    lab.sh("server1", "stead operator join-token >token");
+    lab.sh("server9", "stead setup -server -client -join 10.0.0.1 -token \"$(cat token)\"");
+}
+
 #[test]
 fn a_single_server_moves_to_new_hardware() {
     if !require_root() || !require_program("mkfs.ext4") {
@@ -50,7 +55,7 @@ fn a_single_server_moves_to_new_hardware() {
     lab.sh("server1", &format!("echo kept >{}/file", path_of("limited")));
     lab.wait_for("server1", "stead job deployments -latest site | grep successful");
 
-    lab.follow("guides/moving-data", "Join the new host");
+    join(&lab);
     lab.wait_for("server1", "stead node status | grep server9 | grep ready");
     // The new host lacks the loaded image, so the move copies it.
     lab.sh("server9", &format!("{PLUGIN}; systemctl restart stead"));
@@ -61,7 +66,13 @@ fn a_single_server_moves_to_new_hardware() {
     let error = lab.sh("server1", "! stead job move -dry-run site server9 2>&1");
     assert!(error.contains("/srv/site/.env is not empty"), "{error}");
     lab.sh("server9", "rm /srv/site/.env");
-    lab.follow("guides/moving-data", "Move everything and retire the old host");
+    lab.sh(
+        "server1",
+        "stead node drain -enable -self -move-volumes -to server9
+        stead operator shrink -to 1 -keep server9; stead setup -remove -yes",
+    );
+    let id = "$(stead operator raft list-peers | awk '/^server1/ { print $2 }')";
+    lab.sh("server9", &format!("stead operator raft remove-peer -peer-id {id}"));
 
     assert_eq!(lab.sh("server9", "stead var get -item album photos"), "1");
     assert_eq!(lab.sh("server9", "stead operator raft list-peers").lines().count(), 2);
@@ -83,7 +94,7 @@ fn with_standby(file: &str) -> Machines {
     fs::write(lab.home().join("web.tar"), busybox_archive(&json!({}))).unwrap();
     fs::write(lab.home().join("compose.yaml"), file).unwrap();
     lab.follow("start/installation", "Install the service");
-    lab.follow("guides/moving-data", "Join the new host");
+    join(&lab);
     lab.wait_for("server1", "stead node status | grep server9 | grep ready");
     lab.sh("server9", "mkdir -p /srv; echo nine >/srv/host");
     lab.sh(

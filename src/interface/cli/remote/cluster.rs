@@ -15,7 +15,7 @@ use stead_view::status::NodeStatus;
 use stead_view::{ClusterHealth, NodeStub};
 
 use super::install::{FORCE_VARIABLE, Target, payloads};
-use super::{confirm, failed, prompts};
+use super::{Login, confirm, failed, prompts};
 use crate::connection::variable;
 use crate::exit::{Failure, Outcome};
 use crate::output::{self, row, table};
@@ -61,13 +61,13 @@ fn get<T: DeserializeOwned>(target: &mut Target, call: Call<T>) -> Result<T, Fai
     decode(query(&mut target.staged.shell, &["api", &path]).map_err(failed(&target.host))?)
 }
 
-fn text(value: Option<&Value>) -> Option<String> {
+pub(super) fn text(value: Option<&Value>) -> Option<String> {
     value.and_then(Value::as_str).map(str::to_owned)
 }
 
 /// Repeats `check` until it has succeeded without interruption for `stable`.
 #[expect(clippy::disallowed_methods, reason = "a remote host can only be polled")]
-fn wait<T>(
+pub(super) fn wait<T>(
     timeout: Duration,
     stable: Duration,
     mut check: impl FnMut() -> Result<T, Failure>,
@@ -93,7 +93,7 @@ impl Agent {
         payloads: &[Payload],
         command: &Command,
     ) -> Result<Self, Failure> {
-        let mut target = Target::stage(host, payloads)?;
+        let mut target = Target::stage(Login::open(host)?, payloads)?;
         target.check_upgradable()?;
         let own = get(&mut target, v1::agent()).map_err(|failure| {
             failure.hint("start that agent, or repair its host alone with `stead setup -host`")

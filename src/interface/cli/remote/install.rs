@@ -6,7 +6,8 @@ use stead_remote::host::Staged;
 use stead_remote::payload::Payload;
 use stead_remote::{Destination, RemoteError};
 
-use super::{confirm, failed, join, prompts, root_shell};
+use super::settings::{Scope, Transfer};
+use super::{Login, confirm, failed, join, prompts};
 use crate::connection::variable;
 use crate::exit::{Failure, Outcome};
 use crate::output;
@@ -37,13 +38,13 @@ pub(super) fn payloads(command: &Command) -> Result<Vec<Payload>, Failure> {
     command.binary.iter().chain(&own).map(read).collect()
 }
 
-fn print(line: &str) {
+pub(super) fn print(line: &str) {
     output::line(line);
 }
 
 impl Target {
-    pub(super) fn stage(host: &Destination, payloads: &[Payload]) -> Result<Self, Failure> {
-        let mut shell = root_shell(host)?;
+    pub(super) fn stage(login: Login, payloads: &[Payload]) -> Result<Self, Failure> {
+        let (host, mut shell) = (&login.host, login.shell);
         for name in [FORCE_VARIABLE, TIMEOUT_VARIABLE] {
             if let Some(value) = variable(name) {
                 shell.export(name, &value).map_err(failed(host))?;
@@ -110,15 +111,29 @@ impl Target {
         Ok(())
     }
 
-    /// Fails if `setup` would refuse this host even without a join.
-    fn check_host(&mut self) -> Result<(), Failure> {
+    /// Fails if `setup` would refuse `command` on this host.
+    pub(super) fn check(&mut self, command: &Command) -> Result<(), Failure> {
         let mut lines = Vec::new();
-        let flags = ["-dry-run".to_owned()];
-        let code = self.staged.setup(&flags, None, &mut |line| lines.push(line.to_owned()));
-        if code.map_err(failed(&self.host))? == 0 {
+        if self.setup(command, "-dry-run", &mut |line| lines.push(line.to_owned()))? == 0 {
             return Ok(());
         }
         Err(Failure::new(format!("{}: {}", self.host, lines.join("\n"))))
+    }
+
+    /// Prints the steps, and returns those that `setup` has listed.
+    fn print_plan(&mut self, command: &Command) -> Result<Vec<String>, Failure> {
+        let mut plan = Vec::new();
+        if self.installs_package() && !command.args.remove {
+            print("- install the package with apt-get, which starts or restarts the agent");
+            if command.configures() {
+                print(&format!("- stead setup {}", command.forwarded_flags().join(" ")));
+            }
+        } else {
+            let code = self.setup(command, "-dry-run", &mut |line| plan.push(line.to_owned()))?;
+            print(&plan.join("\n"));
+            self.check_exit("setup", code)?;
+        }
+        Ok(plan)
     }
 
     fn verify(&mut self) -> Result<(), Failure> {
@@ -142,30 +157,30 @@ pub(crate) fn run(host: &Destination, mut command: Command) -> Outcome {
         return Err(Failure::new("cannot confirm the removal: stdin is not a terminal")
             .hint("pass -yes to confirm"));
     }
-    let mut target = Target::stage(host, &payloads(&command)?)?;
+    let payloads = payloads(&command)?;
+    let mut target = Target::stage(Login::open(host)?, &payloads)?;
     if args.check {
         return target.setup(&command, "-check", &mut print);
     }
     if !args.remove && !command.configures() {
         target.check_upgradable()?;
     }
-    if !join::resolve(&mut command.args, command.listen, || target.check_host())? {
-        return Ok(0);
+    let mut settings = None;
+    if let Some(server) = join::server(args)? {
+        let mut server = Login::open(&server)?;
+        let scope = if args.server { Scope::Server } else { Scope::Client };
+        let transfer = Transfer::plan(&mut server, host, &mut target.staged.shell, scope)?;
+        transfer.print();
+        let check = || target.check(&Command::default());
+        if !join::resolve(&mut server, &mut command.args, command.listen, check)? {
+            return Ok(0);
+        }
+        settings = Some(transfer);
     }
     let args = &command.args;
-    let mut plan: Vec<String> = Vec::new();
+    let mut plan = Vec::new();
     if args.dry_run || prompts(args.yes) {
-        if target.installs_package() && !args.remove {
-            print("- install the package with apt-get, which starts or restarts the agent");
-            if command.configures() {
-                print(&format!("- stead setup {}", command.forwarded_flags().join(" ")));
-            }
-        } else {
-            let code =
-                target.setup(&command, "-dry-run", &mut |line| plan.push(line.to_owned()))?;
-            print(&plan.join("\n"));
-            target.check_exit("setup", code)?;
-        }
+        plan = target.print_plan(&command)?;
         if args.dry_run {
             return Ok(0);
         }
@@ -180,6 +195,10 @@ pub(crate) fn run(host: &Destination, mut command: Command) -> Outcome {
     };
     if args.remove {
         return target.setup(&command, "-yes", &mut print_new);
+    }
+    if let Some(settings) = settings {
+        target.check(&command)?;
+        settings.apply(&mut target.staged.shell).map_err(failed(host))?;
     }
     target.install(&command, &mut print_new)?;
     if !target.keeps_binary() {

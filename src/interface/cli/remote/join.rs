@@ -9,7 +9,7 @@ use stead_remote::host::{operator, query};
 use stead_remote::{Destination, RemoteError};
 use stead_view::JoinToken;
 
-use super::{confirm, failed, prompts, root_shell};
+use super::{Login, confirm, failed, prompts};
 use crate::exit::Failure;
 use crate::output;
 use crate::setup::Args;
@@ -28,20 +28,19 @@ pub(crate) fn server(args: &Args) -> Result<Option<Destination>, Failure> {
     }
 }
 
-/// Replaces an SSH address in `args` with the server's RPC address and a token. Returns false if a
+/// Sets `-join` and `-token` in `args` to the server's RPC address and a token. Returns false if a
 /// dry run cannot continue, because the server accepts no other hosts yet. `check_host` checks the
 /// new host before the server is changed.
 pub(crate) fn resolve(
+    Login { host, shell }: &mut Login,
     args: &mut Args,
     listen: Option<IpAddr>,
     check_host: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<bool, Failure> {
-    let Some(host) = server(args)? else { return Ok(true) };
-    let mut shell = root_shell(&host)?;
     let role = if args.server { "server" } else { "client" };
     let path = v1::create_join_token().with("role", role).with("ttl", "1h").target();
     let create = ["api", "-X", "PUT", path.as_str()];
-    let mut created = query::<JoinToken>(&mut shell, &create);
+    let mut created = query::<JoinToken>(shell, &create);
     let ip = |it: &JoinToken| it.address.parse::<SocketAddr>().ok().map(|address| address.ip());
     let is_closed = match &created {
         Ok(token) => listen.is_some() && ip(token) != listen,
@@ -63,11 +62,11 @@ pub(crate) fn resolve(
         if listen.is_some() {
             open.extend(["-listen", address.as_str()]);
         }
-        operator(&mut shell, &open).map_err(failed(&host))?;
-        created = query(&mut shell, &create);
+        operator(shell, &open).map_err(failed(host))?;
+        created = query(shell, &create);
     }
     let created = created.map_err(|error| {
-        failed(&host)(error).hint("-join must name a host on which a stead server is running")
+        failed(host)(error).hint("-join must name a host on which a stead server is running")
     })?;
     if ip(&created).is_some_and(|it| it.is_loopback()) {
         return Err(Failure::new(format!("{host} accepts agents only on {}", created.address))

@@ -1,9 +1,11 @@
-//! The commands that work through SSH: `setup -host`, and the parts of an `ssh://` address that are
-//! not API requests.
+//! The commands that work through SSH: `setup -host`, `server move`, and the parts of an `ssh://`
+//! address that are not API requests.
 
 pub(crate) mod cluster;
 pub(crate) mod install;
 pub(crate) mod join;
+pub(crate) mod server_move;
+mod settings;
 
 use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
@@ -27,14 +29,31 @@ fn failed(host: &Destination) -> impl Fn(RemoteError) -> Failure + '_ {
     }
 }
 
+fn password(host: &Destination) -> io::Result<String> {
+    if !io::stdin().is_terminal() {
+        return Err(io::Error::other("sudo needs a password, and stdin is not a terminal"));
+    }
+    read_hidden(&format!("Password for sudo on {host}: "))
+}
+
 fn root_shell(host: &Destination) -> Result<Shell, Failure> {
-    let password = || {
-        if !io::stdin().is_terminal() {
-            return Err(io::Error::other("sudo needs a password, and stdin is not a terminal"));
-        }
-        read_hidden(&format!("Password for sudo on {host}: "))
-    };
-    Shell::open(host, &password).map_err(failed(host))
+    Shell::open(host, &|| password(host)).map_err(failed(host))
+}
+
+/// A root shell, with the host's name for messages.
+pub(crate) struct Login {
+    host: Destination,
+    shell: Shell,
+}
+
+impl Login {
+    pub(crate) fn open(host: &Destination) -> Result<Self, Failure> {
+        Ok(Self { host: host.clone(), shell: root_shell(host)? })
+    }
+
+    fn output(&mut self, action: &'static str, script: &str) -> Result<String, Failure> {
+        self.shell.output(action, script).map_err(failed(&self.host))
+    }
 }
 
 /// Whether to prompt before a change. As in a local `setup`, a script needs no `-yes`.

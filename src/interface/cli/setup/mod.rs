@@ -17,7 +17,7 @@ use crate::client::{Client, ClientConfig};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::operator::new_server;
-use crate::remote::{cluster, install, join};
+use crate::remote::{Login, cluster, install, join};
 use crate::user::first_login;
 
 /// The flags of a `setup` on this host.
@@ -32,7 +32,7 @@ pub struct Request<'a> {
 /// The implementation of `setup` on this host.
 pub type Installer<'a> = &'a dyn Fn(Request<'_>) -> Outcome;
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub(crate) struct Command {
     /// Serve the web UI at this DNS name with HTTPS, and print a link that creates the first login
     #[arg(long, value_name = "NAME", value_parser = parse_host, conflicts_with_all = ["remove", "check"])]
@@ -83,7 +83,11 @@ impl Command {
             let hint = "pass -host to set up that host, or unset STEAD_ADDR";
             connection.require_local("setup").map_err(|failure| failure.hint(hint))?;
         }
-        if !join::resolve(&mut self.args, self.listen, || check_own_host(host))? {
+        if let Some(server) = join::server(&self.args)?
+            && !join::resolve(&mut Login::open(&server)?, &mut self.args, self.listen, || {
+                check_own_host(host)
+            })?
+        {
             return Ok(0);
         }
         setup(Request { args: &self.args, ui_host: self.ui_host.as_deref(), grow: self.grow })
@@ -159,7 +163,7 @@ fn connect(socket: &Path) -> Client {
 /// configures and starts the service.
 ///
 /// With -host, sends this binary to another host with your `ssh` program, and runs there as root.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub struct Args {
     /// Address of a server whose cluster to join, as host or host:port; or its SSH address, as
