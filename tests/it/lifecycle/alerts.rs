@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::apps::app_of;
+use super::departures::Departure;
 use super::host::{Disk, DiskFault};
 use super::model::Trace;
 use super::observe::{JobState, Observation};
@@ -50,8 +51,9 @@ impl Alerts {
                 ],
                 Action::BadPush => vec!["deployment-failed", "crash-loop"],
                 Action::TargetDown => vec!["backup-failed"],
-                Action::Failover(..) => vec!["node-lost", "backup-missing"],
-                Action::Break(..) => {
+                Action::Depart(_, Departure::Drain) => vec!["backup-missing", "placement-failed"],
+                Action::Failover(..) | Action::Depart(..) => vec!["node-lost", "backup-missing"],
+                Action::Break(..) | Action::DiskFailure => {
                     [&OUTAGE[..], &["backup-failed", "backup-missing", "node-lost"]].concat()
                 }
                 Action::Kill(_) | Action::Reboot(_) | Action::Cancel

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::apps::{APPS, SERVICES, app_of};
+use super::departures::Departure;
 use super::model::Trace;
 use super::perform::{Failure, Outcome};
 use super::sequence::Action;
@@ -143,9 +144,10 @@ pub(super) fn check_modes(trace: &Trace, before: &Modes, now: &Modes) {
             }
             Action::Rebuild => true,
             // A pause ends with the process.
-            Action::Reboot(_) | Action::SlowShutdown | Action::LateDisks(_) => {
-                (old, mode) == (Mode::Paused, Mode::Running)
-            }
+            Action::Reboot(_)
+            | Action::SlowShutdown
+            | Action::LateDisks(_)
+            | Action::Depart(..) => (old, mode) == (Mode::Paused, Mode::Running),
             _ if action.app() != Some(app) => false,
             Action::Project(..) if mode == Mode::Withdrawn => true,
             Action::Up(_) | Action::Project(..) => mode == Mode::Running,
@@ -183,7 +185,7 @@ impl Files {
             self.marked.retain(|service| match *action {
                 Action::Compose(verb, it) => it != *service || verb.keeps_files(),
                 Action::Up(_) if !trace.had_fault && trace.outcomes.len() == 1 => true,
-                Action::Rebuild => false,
+                Action::Rebuild | Action::Depart(_, Departure::Drain) => false,
                 _ => action.app() != Some(app_of(service)),
             });
             if let (Action::Compose(verb, service), Ok(_)) = (*action, outcome)

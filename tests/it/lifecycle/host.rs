@@ -44,6 +44,7 @@ impl Disk {
 pub(super) enum DiskFault {
     Missing,
     Full,
+    ReadOnly,
 }
 
 pub(super) struct Host {
@@ -66,6 +67,11 @@ pub(super) fn format_disk(path: &Path) {
 fn set_size(path: &Path, flags: MsFlags, bytes: u64) {
     let options = format!("size={bytes},mode=755");
     mount(Some("disk"), path, Some("tmpfs"), flags, Some(options.as_str())).unwrap();
+}
+
+/// Waits until an agent's directory in `/proc` is gone.
+pub(super) fn await_exit(agent: &Path) {
+    eventually("the agent has exited", || (!agent.exists()).then_some(()));
 }
 
 impl Host {
@@ -98,6 +104,17 @@ impl Host {
         self.mount_all();
     }
 
+    /// Replaces disks of an empty host with ext4 on loop devices, which can be aborted and frozen.
+    pub(super) fn format_ext4(&mut self, disks: &[Disk]) {
+        let script = "truncate -s 8G $0.img; mkfs.ext4 -q -N 50000 -J size=16 $0.img
+                      mount -o loop,errors=remount-ro $0.img $0; rmdir $0/lost+found";
+        for disk in disks {
+            succeed(Command::new("sh").args(["-ec", script]).arg(self.device(*disk)));
+        }
+        self.reboot_without_disks();
+        self.mount_all();
+    }
+
     pub(super) fn reboot(&mut self) {
         self.reboot_without_disks();
         self.mount_all();
@@ -112,7 +129,13 @@ impl Host {
 
     /// Signals the agent as systemd does at a shutdown. Returns its directory in `/proc`.
     pub(super) fn begin_shutdown(&self) -> PathBuf {
-        let script = ": >/run/stopping; read pid </run/agent.pid; kill $pid; echo $pid";
+        fs::write(self.inside("/run/stopping"), "").unwrap();
+        self.begin_stop()
+    }
+
+    /// Signals the agent as `systemctl stop` does. Returns its directory in `/proc`.
+    pub(super) fn begin_stop(&self) -> PathBuf {
+        let script = "read pid </run/agent.pid; kill $pid; echo $pid";
         self.inside(&format!("/proc/{}", succeed(&mut self.shell(script)).trim()))
     }
 
@@ -151,19 +174,13 @@ impl Host {
     }
 
     pub(super) fn start_agent(&self) {
-        let log = self.log_path();
-        succeed(&mut self.shell(&format!(
-            "export PATH=/run/bin:$PATH NOTIFY_SOCKET=/run/notify
-             {STEAD} agent -config /etc/stead >>{} 2>&1 & echo $! >/run/agent.pid",
-            log.display()
-        )));
+        succeed(&mut self.shell("/run/bin/systemctl start stead"));
     }
 
     /// Kills the agent, and starts it again as a service manager does.
     pub(super) fn kill_agent(&self) {
         let pid = succeed(&mut self.shell("read pid </run/agent.pid; kill -9 $pid; echo $pid"));
-        let process = self.inside(&format!("/proc/{}", pid.trim()));
-        eventually("the agent has exited", || (!process.exists()).then_some(()));
+        await_exit(&self.inside(&format!("/proc/{}", pid.trim())));
         self.start_agent();
     }
 
@@ -213,7 +230,7 @@ impl Host {
         Disk::ALL.into_iter().find_map(on).unwrap_or_else(|| self.dir.join(&path[1..]))
     }
 
-    fn device(&self, disk: Disk) -> PathBuf {
+    pub(super) fn device(&self, disk: Disk) -> PathBuf {
         self.dir.join(format!("{disk:?}"))
     }
 
@@ -236,9 +253,15 @@ impl Host {
             succeed(&mut self.shell(&format!("umount -l {}", disk.mount_point())));
             return;
         }
+        let (device, none) = (self.device(disk), None::<&str>);
+        if fault == DiskFault::ReadOnly {
+            // The remount fails while a file is open for writing.
+            let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
+            eventually("the disk is read-only", || mount(none, &device, none, flags, none).ok());
+            return;
+        }
         // The remount fails if more was written meanwhile.
         eventually("the disk is full", || {
-            let (device, none) = (self.device(disk), None::<&str>);
             let space = statvfs(&device).unwrap();
             let size = format!("nr_blocks={}", (space.blocks() - space.blocks_free()).max(1));
             mount(none, &device, none, MsFlags::MS_REMOUNT, Some(size.as_str())).ok()
@@ -249,7 +272,9 @@ impl Host {
         for (disk, fault) in std::mem::take(&mut self.faults) {
             match fault {
                 DiskFault::Missing => self.mount(disk),
-                DiskFault::Full => set_size(&self.device(disk), MsFlags::MS_REMOUNT, DISK_BYTES),
+                DiskFault::Full | DiskFault::ReadOnly => {
+                    set_size(&self.device(disk), MsFlags::MS_REMOUNT, DISK_BYTES);
+                }
             }
         }
     }

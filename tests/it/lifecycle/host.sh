@@ -19,7 +19,8 @@ mount --bind "$3" /run/stead-binary
 for dir in /etc /srv /var/lib; do
   mount --bind "$root$dir" $dir
 done
-# The parts of systemd that the agent uses for a shutdown and for a late disk.
+# The parts of systemd that the agent uses for a shutdown and for a late disk, and those that an upgrade uses.
+ln -s "$root.log" /run/agent.log
 mkdir /run/bin
 cat >/run/bin/systemctl <<'EOF'
 #!/bin/sh
@@ -27,6 +28,18 @@ case $* in
   is-system-running) if [ -e /run/stopping ]; then echo stopping; exit 1; else echo running; fi ;;
   "show --value --property=ActiveEnterTimestampMonotonic /"*) echo 0 ;;
   "start --no-block --job-mode=fail /"*) echo "$4" >>/run/mount-requests ;;
+  daemon-reload | "is-enabled --quiet stead") ;;
+  "show -p MainPID --value stead") if [ -e "/proc/$(cat /run/agent.pid)" ]; then cat /run/agent.pid; else echo 0; fi ;;
+  "start stead")
+    PATH=/run/bin:$PATH NOTIFY_SOCKET=/run/notify /run/stead-binary agent -config /etc/stead >>/run/agent.log 2>&1 &
+    echo $! >/run/agent.pid
+    ;;
+  "restart stead")
+    read -r pid </run/agent.pid
+    kill "$pid"
+    while [ -e "/proc/$pid" ]; do sleep 0.1; done
+    "$0" start stead
+    ;;
   *) exit 1 ;;
 esac
 EOF

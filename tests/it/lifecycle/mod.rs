@@ -14,6 +14,7 @@ mod alerts;
 mod apps;
 mod boot;
 mod containers;
+mod departures;
 mod failover;
 mod git;
 mod host;
@@ -261,6 +262,22 @@ fn known_failovers_survive_operations() {
 }
 
 #[test]
+fn known_departures_and_a_disk_failure_keep_every_record() {
+    use departures::Departure::{Drain, Shutdown, StoppedAgent};
+    use sequence::Action::{Depart, DiskFailure, Failover};
+    let back = Failover(departures::AUTOMATIC, failover::Source::Healthy);
+    let events = [Depart(1, Shutdown), Depart(1, StoppedAgent), Depart(1, Drain), DiskFailure];
+    assert_steps("departures", &events.map(|it| [back, it].map(Step::of)).concat());
+}
+
+#[test]
+fn known_departures_of_the_only_voter_fence_nothing() {
+    use departures::Departure::{Shutdown, StoppedAgent};
+    use sequence::Action::Depart;
+    assert_steps("voter", &[StoppedAgent, Shutdown].map(|how| Step::of(Depart(0, how))));
+}
+
+#[test]
 fn known_operations_on_sleeping_apps_keep_every_record() {
     use containers::Verb::{Start, Stop};
     use failover::Source::{Healthy, Rejected};
@@ -331,7 +348,7 @@ fn assert_steps(label: &str, steps: &[Step]) {
 
 #[test]
 fn campaign() {
-    let seeds =
-        numbers("SEEDS").unwrap_or_else(|| vec![1, 2, 1001, 1002, 2001, 4001, 5001, 6001, 7001]);
+    let seeds = numbers("SEEDS")
+        .unwrap_or_else(|| vec![1, 2, 1001, 1002, 2001, 4001, 5001, 6001, 7001, 8001]);
     assert_seeds(&seeds, setting("STEPS").unwrap_or(50));
 }

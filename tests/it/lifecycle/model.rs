@@ -23,6 +23,8 @@ pub(super) struct Backup {
 pub(super) struct Model {
     /// The apps with a standby copy.
     pub(super) standbys: Vec<App>,
+    /// Whether the sequence needs an app with automatic failover.
+    pub(super) has_departures: bool,
     /// The apps that may sleep.
     pub(super) sleepers: Vec<App>,
     /// The state after the previous step.
@@ -84,7 +86,7 @@ fn reach(action: Action, outcome: &Outcome, store: &Store) -> Reach {
         Action::BadPush => Reach::Recent,
         // New code that is interrupted is rolled back with its data.
         Action::GoodPush | Action::UndoDefinition(_) if outcome.is_err() => Reach::Recent,
-        Action::Failover(_, Source::Rejected) => Reach::Recent,
+        Action::Failover(_, Source::Rejected) | Action::DiskFailure => Reach::Recent,
         Action::BadUpdate(service) if service == store.service => Reach::Recent,
         Action::GoodUpdate(service) if service == store.service && outcome.is_err() => {
             Reach::Recent
@@ -117,6 +119,10 @@ impl Model {
         let homes = BTreeMap::from(APPS.map(|app| (app, usize::from(app == "shop"))));
         Self {
             standbys: failovers.filter_map(|it| it.0.app()).collect(),
+            has_departures: steps
+                .iter()
+                .flat_map(|it| &it.0)
+                .any(|it| matches!(it.0, Action::Depart(..) | Action::DiskFailure)),
             sleepers: sleeps.filter_map(|it| it.0.app()).collect(),
             seen: Observation::take(world, homes),
             builds: BTreeMap::new(),
@@ -184,9 +190,12 @@ impl Model {
             // A directory that contains a mount point cannot move.
             Action::Move(app) | Action::Failover(app, _) => runs(app) && app != "photos",
             Action::GoodPush => self.seen.jobs[SITE] != JobState::Stopped,
-            Action::Stop(_) | Action::BadPush | Action::GoodUpdate(_) | Action::BadUpdate(_) => {
-                action.app().is_some_and(runs)
-            }
+            Action::Depart(..)
+            | Action::DiskFailure
+            | Action::Stop(_)
+            | Action::BadPush
+            | Action::GoodUpdate(_)
+            | Action::BadUpdate(_) => action.app().is_some_and(runs),
             Action::Backup => DIRECTORY_APPS.into_iter().all(runs),
             Action::Restore(..) | Action::RestoreVolume(_) => self.source(action).is_some(),
             Action::PutBack(app) => self.seen.newest_in_trash(app).is_some(),

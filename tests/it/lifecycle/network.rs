@@ -9,6 +9,7 @@ use nix::sched::{CloneFlags, setns};
 
 use super::apps::{App, app_of, has_network};
 use super::containers::Verb;
+use super::departures::AUTOMATIC;
 use super::model::Trace;
 use super::projects::Change;
 use super::sequence::Action;
@@ -45,6 +46,10 @@ impl Addresses {
                 | Action::Move(app) => app != app_of(service),
                 Action::Compose(Verb::Down | Verb::DownWithVolumes, it) => it != *service,
                 Action::Reboot(host) | Action::LateDisks(host) => homes[app_of(service)] != host,
+                Action::Depart(host, _) => {
+                    app_of(service) != AUTOMATIC && homes[app_of(service)] != host
+                }
+                Action::DiskFailure => app_of(service) != AUTOMATIC,
                 Action::SlowShutdown => homes[app_of(service)] != 0,
                 other => other != Action::Rebuild,
             });

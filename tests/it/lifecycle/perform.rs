@@ -9,7 +9,7 @@ use super::host::Disk;
 use super::model::Model;
 use super::sequence::Action;
 use super::world::{HOSTS, World, items, text, until};
-use super::{boot, failover, git, projects, sleep, undo};
+use super::{boot, departures, failover, git, projects, sleep, undo};
 
 /// The report of a success.
 pub(super) type Outcome = Result<Value, Failure>;
@@ -55,21 +55,7 @@ pub(super) fn perform(world: &World, model: &Model, action: Action) -> Outcome {
         Action::RestoreVolume(name) => {
             restore(world, model, action, json!({"Volume": store(name).volume()}))
         }
-        Action::PutBack(app) => {
-            let id = &model.seen.newest_in_trash(app).ok_or(Failure::Skipped)?.id;
-            let restore = |id: &str| {
-                let plan =
-                    request(world, "GET", &format!("trash/plan?id={id}"), none).unwrap_or_default();
-                let started = request(world, "PUT", &format!("trash/restore?id={id}"), none)?;
-                with_plan(&plan, follow(world, &started))
-            };
-            restore(id).or_else(|failure| match &failure {
-                Failure::Reported(text) if text.contains("is a standby copy") => {
-                    restore(&text.split_once("trash restore ").unwrap().1[..8])
-                }
-                _ => Err(failure),
-            })
-        }
+        Action::PutBack(app) => put_back(world, model, app),
         Action::Move(app) => {
             let to = HOSTS[1 - model.seen.homes[app]];
             let body = json!({"Job": app, "To": to, "Overwrite": true});
@@ -93,6 +79,8 @@ pub(super) fn perform(world: &World, model: &Model, action: Action) -> Outcome {
         Action::Break(app, disk, fault) => {
             inject(|| world.host(model.seen.homes[app]).break_disk(disk, fault))
         }
+        Action::Depart(host, how) => departures::depart(world, model, host, how),
+        Action::DiskFailure => departures::fail_disk(world, model),
         Action::TargetDown => inject(|| world.take_target_down()),
         Action::Repair => inject(|| world.repair()),
     }
@@ -118,7 +106,11 @@ fn compose(world: &World, model: &Model, app: App, command: &str) -> Outcome {
     if !file.exists() {
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         let mut content = compose_file(app, &world.images.registry.host);
-        if model.standbys.contains(&app) {
+        let is_automatic = model.has_departures && app == departures::AUTOMATIC;
+        if is_automatic {
+            content["x-stead-failover"] = "auto".into();
+        }
+        if is_automatic || model.standbys.contains(&app) {
             content["x-stead-standby"] = true.into();
             content["x-stead-standby-interval"] = "1s".into();
         }
@@ -173,6 +165,22 @@ fn restore(world: &World, model: &Model, action: Action, mut body: Value) -> Out
     body["BackupID"] = model.source(action).ok_or(Failure::Skipped)?.id.as_str().into();
     let plan = request(world, "PUT", "backup/restore", &body)?;
     with_plan(&plan, follow(world, &plan["Operation"]))
+}
+
+fn put_back(world: &World, model: &Model, app: App) -> Outcome {
+    let none = &Value::Null;
+    let id = &model.seen.newest_in_trash(app).ok_or(Failure::Skipped)?.id;
+    let restore = |id: &str| {
+        let plan = request(world, "GET", &format!("trash/plan?id={id}"), none).unwrap_or_default();
+        let started = request(world, "PUT", &format!("trash/restore?id={id}"), none)?;
+        with_plan(&plan, follow(world, &started))
+    };
+    restore(id).or_else(|failure| match &failure {
+        Failure::Reported(text) if text.contains("is a standby copy") => {
+            restore(&text.split_once("trash restore ").unwrap().1[..8])
+        }
+        _ => Err(failure),
+    })
 }
 
 /// Adds the confirmed plan to the outcome of an action that may have taken effect.

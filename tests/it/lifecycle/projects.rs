@@ -63,6 +63,8 @@ pub(super) fn check(world: &World, trace: &Trace, modes: &Modes) {
         action,
         Action::Move(_)
             | Action::Failover(..)
+            | Action::Depart(..)
+            | Action::DiskFailure
             | Action::GoodUpdate(_)
             | Action::BadUpdate(_)
             | Action::Rollback(_)

@@ -143,7 +143,8 @@ impl Run<'_> {
             while !threads.iter().all(thread::ScopedJoinHandle::is_finished) {
                 self.writers.poll(world);
                 self.writers.write();
-                if start.elapsed() > OUTAGE {
+                // A disk failure lasts until its failover.
+                if start.elapsed() > OUTAGE && step.0[0].0 != Action::DiskFailure {
                     world.repair();
                 }
                 thread::park_timeout(POLL_INTERVAL);

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::apps::{App, DIRECTORY_APPS, Kind, SERVICES, SITE, STORES, app_of, store};
 use super::containers::Verb;
+use super::departures::{AUTOMATIC, Departure};
 use super::failover::Source;
 use super::host::{Disk, DiskFault};
 use super::projects::Change;
@@ -23,6 +24,8 @@ const FIRST_SLEEP_SEED: u64 = 5000;
 const FIRST_TOGGLE_SEED: u64 = 6000;
 /// The first seed that also undoes changes.
 const FIRST_UNDO_SEED: u64 = 7000;
+/// The first seed whose actions are about the app with automatic failover.
+const FIRST_DEPARTURE_SEED: u64 = 8000;
 
 /// Every action is valid in every state, so that any step can be removed from a sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +76,10 @@ pub(super) enum Action {
     LateDisks(usize),
     /// Breaks a disk on the host of an app.
     Break(App, Disk, DiskFault),
+    /// Takes a host out of service on purpose, and brings it back.
+    Depart(usize, Departure),
+    /// Makes the client's volumes read-only until the app with automatic failover has left.
+    DiskFailure,
     TargetDown,
     Repair,
 }
@@ -98,6 +105,7 @@ impl Action {
             Self::GoodUpdate(service) | Self::BadUpdate(service) | Self::Compose(_, service) => {
                 Some(app_of(service))
             }
+            Self::Depart(..) | Self::DiskFailure => Some(AUTOMATIC),
             Self::GoodPush | Self::BadPush => Some(SITE),
             Self::RestoreVolume(name) => Some(store(name).app()),
             _ => None,
@@ -264,9 +272,37 @@ fn draw_undo_steps(rng: &mut Rng) -> [Step; 2] {
     [Step::of(change), undo]
 }
 
+/// Draws a way to the client, an operation there, and an event that sends the app back.
+fn draw_departure_steps(rng: &mut Rng) -> [Step; 3] {
+    use Action::{
+        Backup, BadUpdate, Depart, DiskFailure, Failover, GoodUpdate, Kill, Move, Restore,
+    };
+    use Departure::{Drain, Shutdown, StoppedAgent};
+    let operations = [
+        Backup,
+        GoodUpdate("editor"),
+        BadUpdate("editor"),
+        Restore(AUTOMATIC, 0),
+        Kill(1),
+        Depart(0, Shutdown),
+    ];
+    [
+        pick(rng, &[Move(AUTOMATIC), Failover(AUTOMATIC, Source::Healthy)]),
+        pick(rng, &operations),
+        pick(rng, &[Depart(1, Shutdown), Depart(1, StoppedAgent), Depart(1, Drain), DiskFailure]),
+    ]
+    .map(Step::of)
+}
+
 /// Returns the sequence of a seed. A longer one begins with the same steps.
 pub(super) fn generate(seed: u64, length: usize) -> Vec<Step> {
     let rng = &mut Rng::new(seed);
+    if seed >= FIRST_DEPARTURE_SEED {
+        return std::iter::repeat_with(|| draw_departure_steps(rng))
+            .flatten()
+            .take(length)
+            .collect();
+    }
     let (mut steps, mut remedies, mut app) = (Vec::new(), Vec::new(), pick(rng, &DIRECTORY_APPS));
     // Slow boots run alone, between the other steps.
     let mut boots = Rng::new(!seed);

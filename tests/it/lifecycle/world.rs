@@ -44,6 +44,16 @@ pub(super) fn until<T>(mut check: impl FnMut() -> Result<T, String>) -> T {
     }
 }
 
+/// Repeats `check`, which asserts a condition, for `duration`.
+pub(super) fn throughout(duration: Duration, mut check: impl FnMut()) {
+    let start = Instant::now();
+    until(|| {
+        let is_over = start.elapsed() > duration;
+        check();
+        is_over.then_some(()).ok_or_else(|| format!("{duration:?} have not passed"))
+    });
+}
+
 /// Returns the items of a JSON array, or none.
 pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
