@@ -1,6 +1,7 @@
 //! Three hosts that are both servers and clients, with the default timeouts, ACLs and mesh.
 
 use std::fs;
+use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +13,8 @@ use nix::sched::{CloneFlags, unshare};
 use serde_json::Value;
 use stead_testkit::lab::{Namespace, Switch, TestCa, succeed};
 
-use crate::lifecycle::host::{Disk, Host, STEAD, format_disk};
+use crate::alerts::receiver::Receiver;
+use crate::lifecycle::host::{Disk, Host, STEAD, await_exit, format_disk};
 use crate::lifecycle::records::entries;
 use crate::lifecycle::world::{items, text, until};
 use crate::lifecycle::{binary, http};
@@ -49,9 +51,20 @@ fn set_port(host: usize, setting: &str) {
     succeed(Command::new("ip").args(["link", "set", port.as_str()]).args(setting.split(' ')));
 }
 
+/// Takes the fields after the name in `/proc/PID/stat`. A process that is killed while it waits for a
+/// hung disk stays listed, but runs no more code.
+fn is_live(stat: &str) -> bool {
+    const PF_EXITING: u64 = 4;
+    const SIGKILL_MASK: u64 = 1 << 8;
+    let field = |index: usize| stat.split(' ').nth(index).unwrap().parse::<u64>().unwrap();
+    let (flags, pending_signals) = (field(6), field(28));
+    flags & PF_EXITING == 0 && pending_signals & SIGKILL_MASK == 0
+}
+
 impl Cluster {
-    /// Runs `test` on a thread with its own mounts and network. Each host has the image `archive`.
-    pub(super) fn with(archive: &Path, test: impl FnOnce(&Self) + Send) {
+    /// Runs `test` on a thread with its own mounts and network. Each host has the image `archive`,
+    /// and ext4 on the disks `ext4`.
+    pub(super) fn with(archive: &Path, ext4: &[Disk], test: impl FnOnce(&Self) + Send) {
         let scratch = tempfile::TempDir::with_prefix("stead-test-").unwrap();
         let (dir, switch) = (scratch.path(), Switch::with_address("10.0.0"));
         switch.namespace.run(|| {
@@ -63,7 +76,11 @@ impl Cluster {
                 let network = Namespace::new();
                 switch.attach(&network, "eth0", index + 2);
                 network.sh("ip route add default via 10.0.0.1");
-                Mutex::new(Host::new(NAMES[usize::from(index)], dir, &binary(), network))
+                let mut host = Host::new(NAMES[usize::from(index)], dir, &binary(), network);
+                if !ext4.is_empty() {
+                    host.format_ext4(ext4);
+                }
+                Mutex::new(host)
             });
             let cluster = Self { hosts, dir: dir.into() };
             cluster.install();
@@ -174,7 +191,7 @@ client {{
         let pid = |process: PathBuf| {
             let stat = fs::read_to_string(process.join("stat")).ok()?;
             let (pid, state) = stat.split_once(name.as_str())?;
-            (!state.starts_with('Z')).then(|| pid.to_owned())
+            is_live(state).then(|| pid.to_owned())
         };
         entries(&host.inside("/proc")).filter_map(pid).collect()
     }
@@ -185,6 +202,24 @@ client {{
 
     pub(super) fn signal_agent(&self, host: usize, signal: &str) {
         self.sh(host, &format!("read pid </run/agent.pid; kill -{signal} $pid"));
+    }
+
+    pub(super) fn stop_agent(&self, host: usize) {
+        let agent = self.host(host).begin_stop();
+        await_exit(&agent);
+    }
+
+    /// Powers the host off cleanly. The repair of a power cut boots it.
+    pub(super) fn shut_down(&self, host: usize) {
+        let agent = self.host(host).begin_shutdown();
+        await_exit(&agent);
+        self.inject(Fault::PowerCut, host);
+    }
+
+    pub(super) fn add_webhook(&self) -> Receiver {
+        let receiver = Receiver::on(TcpListener::bind("10.0.0.1:8000").unwrap());
+        self.cli(0, &format!("alert add webhook {}", receiver.url())).unwrap();
+        receiver
     }
 
     pub(super) fn inject(&self, fault: Fault, host: usize) {

@@ -2,6 +2,8 @@
 //! fails if two hosts ever run the database at once.
 
 mod cluster;
+mod departures;
+mod disks;
 mod site;
 
 use std::collections::BTreeSet;
@@ -10,8 +12,8 @@ use std::time::{Duration, Instant};
 use stead_testkit::lab::eventually;
 
 use self::cluster::{Fault, NAMES, others};
-use self::site::{Site, with_site};
-use super::world::items;
+use self::site::{Setup, Site, with_site};
+use super::world::{items, until};
 
 /// The default `min_heartbeat_ttl` plus `heartbeat_grace`.
 const NODE_LOSS_TIMEOUT: Duration = Duration::from_secs(20);
@@ -20,7 +22,7 @@ const FENCE_WAIT: Duration = Duration::from_secs(26);
 
 /// Breaks each host while it runs the site. The first and the last are also the leader.
 fn each_node_in_turn(fault: Fault) {
-    with_site(|site| {
+    with_site(Setup::PLAIN, |site| {
         let mut remaining = BTreeSet::from([0, 1, 2]);
         while let Some(first) = remaining.first().copied() {
             let mut victim = site.settle().0.source;
@@ -80,7 +82,7 @@ fn each_agent_is_frozen() {
 
 #[test]
 fn a_restart_an_election_and_a_lost_standby_stop_nothing() {
-    with_site(|site| {
+    with_site(Setup::PLAIN, |site| {
         let (cluster, (copy, database)) = (site.cluster, site.settle());
         cluster.make_leader(copy.source);
         cluster.host(copy.source).kill_agent();
@@ -109,14 +111,13 @@ fn without_quorum(site: &Site<'_>, source: usize, meanwhile: impl FnOnce()) {
         site.cluster.repair(Fault::FrozenAgent, host);
     }
     assert_eq!(site.settle().0.source, source);
-    let acknowledged: BTreeSet<usize> = site.writes().iter().map(|it| it.id).collect();
-    assert!(acknowledged.is_subset(&site.stored(source)));
+    site.assert_no_loss(source);
     assert_eq!(items(&site.cluster.get(source, "failovers").unwrap()).count(), 0);
 }
 
 #[test]
 fn fenced_tasks_start_again_when_the_lease_returns() {
-    with_site(|site| {
+    with_site(Setup::PLAIN, |site| {
         let (cluster, source) = (site.cluster, site.settle().0.source);
         let await_kill = || {
             let start = Instant::now();
@@ -157,7 +158,7 @@ fn fenced_tasks_start_again_when_the_lease_returns() {
 
 #[test]
 fn the_shim_or_the_watchdog_alone_enforces_the_deadline() {
-    with_site(|site| {
+    with_site(Setup::PLAIN, |site| {
         let (cluster, source) = (site.cluster, site.settle().0.source);
         for name in ["fence-watchdog", "stead-shim"] {
             without_quorum(site, source, || {
@@ -174,5 +175,34 @@ fn the_shim_or_the_watchdog_alone_enforces_the_deadline() {
                 cluster.signal_agent(source, "CONT");
             });
         }
+    });
+}
+
+#[test]
+fn a_job_without_quorum_is_reported_as_fenced() {
+    with_site(Setup::PLAIN, |site| {
+        let (cluster, source) = (site.cluster, site.settle().0.source);
+        let receiver = cluster.add_webhook();
+        let is_fenced = |text: &str| text.to_lowercase().contains("fenced");
+        let await_reports = |expected: bool| {
+            for command in ["compose ps", "doctor"] {
+                until(|| {
+                    let (Ok(text) | Err(text)) = cluster.cli(source, command);
+                    if is_fenced(&text) == expected {
+                        Ok(())
+                    } else {
+                        Err(format!("{command}: {text}"))
+                    }
+                });
+            }
+        };
+        cluster.make_leader(source);
+        without_quorum(site, source, || {
+            eventually("the database is killed", || (!cluster.runs_database(source)).then_some(()));
+            await_reports(true);
+            let alert = receiver.wait_for("quorum-lost", "firing").to_string();
+            assert!(is_fenced(&alert) && alert.contains("site"), "{alert}");
+        });
+        await_reports(false);
     });
 }
