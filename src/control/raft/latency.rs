@@ -13,6 +13,8 @@ use std::time::Duration;
 /// Round trips per lease. One heartbeat is in flight at a time, so the newest acknowledged one can
 /// be two round trips and an interval old.
 pub(crate) const LEASE_ROUND_TRIPS: u32 = 4;
+/// Limits a measured lease, so that two elections fit in a fencing lease.
+const MAX_LEASE: Duration = Duration::from_secs(5);
 /// Time in which a measurement loses half its weight.
 const HALF_LIFE: Duration = Duration::from_secs(10);
 
@@ -70,7 +72,7 @@ impl Latency {
     pub(crate) fn needed(&self, peer: Option<u64>, now: Duration) -> Duration {
         let peers = self.peers.iter().filter(|(id, it)| it.is_voter || Some(**id) == peer);
         let round_trips = peers.map(|(_, it)| it.slowest[0].get(now).min(it.slowest[1].get(now)));
-        self.minimum.max(round_trips.max().unwrap_or_default() * LEASE_ROUND_TRIPS)
+        self.minimum.max(MAX_LEASE.min(round_trips.max().unwrap_or_default() * LEASE_ROUND_TRIPS))
     }
 
     /// Records a lease that the leader has sent, or that a voter has acknowledged.

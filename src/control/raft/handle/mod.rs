@@ -149,7 +149,10 @@ impl RaftHandle {
     /// `election_min_ms` before electing another leader.
     pub fn is_sure_to_lead(&self) -> bool {
         let timers = &self.inner.handler.timers;
-        let timeout = timers.election_min(timers.with(|latency, now| latency.agreed(now)));
+        // An older follower adopts no longer lease.
+        let timeout = Duration::from_millis(
+            timers.timing.election_min_ms.min(crate::Timing::default().election_min_ms),
+        );
         self.inner.leadership.borrow().is_leader() && self.last_contact() < timeout
     }
 
