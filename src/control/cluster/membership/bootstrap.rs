@@ -196,7 +196,9 @@ impl Bootstrapper {
     /// since, and is configured to join only servers that had left. That is normal after a move.
     async fn was_alone(&self) -> bool {
         let (own, stored) = (self.local.hello(), &self.peer_addresses);
-        let had_shrunk = stored.advertised().is_empty() && !stored.former().is_empty();
+        let had_shrunk = stored.advertised().is_empty()
+            && !stored.former().is_empty()
+            && stored.recoveries().borrow().is_empty();
         if own.state != BootstrapState::Joining || own.known.len() > 1 || !had_shrunk {
             return false;
         }

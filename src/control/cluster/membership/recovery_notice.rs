@@ -113,6 +113,10 @@ impl Membership {
             }
             // A client may not choose the addresses that the cluster keeps calling.
             notice.former.clear();
+            notice.addresses.retain(|it| peers.has_known(it));
+            if let Some(known) = peers.recoveries().borrow().get(&notice.survivor) {
+                notice.addresses.clone_from(&known.addresses);
+            }
         }
         let is_removed = notice.removed.contains(&raft.id());
         // A server that was itself recovered continues without the survivor on purpose.
