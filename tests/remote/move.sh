@@ -121,6 +121,9 @@ exits 1 'has not moved' stead "${move[@]}" -retire
 printf '#!/bin/sh\necho /srv/app\n' | install /dev/stdin server1/bin/findmnt
 exits 1 'job app uses the network share /srv/app' stead "${move[@]}"
 rm server1/bin/findmnt
+echo 'name = "first"' >server9/etc/stead/name.hcl
+exits 1 'already has a server named first' stead "${move[@]}"
+rm server9/etc/stead/name.hcl
 exits 0 'move these jobs.*app, db, page, site' stead "${move[@]}" -dry-run
 [ "$(ls server9/etc/stead)" = lab.hcl ]
 [ ! -e server1/etc/stead/00-accept-nodes.hcl ]
@@ -179,3 +182,8 @@ cp laptop/home/.ssh/* server9/home/.ssh
 exits 0 'has moved to server2' on server9 stead server move server2
 exits 0 'is retired' on server9 stead server move -retire server2
 has_everything server2 2 3
+
+# A retired host can be the destination again.
+exits 0 'has moved to server1' stead server move -overwrite -from server2 server1
+eventually has_rows server1
+[ "$(sql server1 'select count(distinct started) from rows')" = 4 ]

@@ -24,7 +24,8 @@ const INTERPRETER: &str = "dir=; clean() { [ -z \"$dir\" ] || rm -rf \"$dir\"; }
     for name in ADDR TOKEN REGION; do unset STEAD_$name NOMAD_$name; done; \
     echo stead-shell-$0; \
     while read -r prefix line && [ \"$prefix\" = stead-run ]; do eval \"$line\"; done";
-const MAX_OUTPUT_BYTES: u64 = 16 * 1024 * 1024;
+/// Covers an archive of plugins.
+const MAX_OUTPUT_BYTES: u64 = 512 * 1024 * 1024;
 /// Longest time without output from a command, or without progress of an upload.
 const SILENCE_TIMEOUT: Duration = Duration::from_mins(30);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);

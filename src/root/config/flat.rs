@@ -16,3 +16,6 @@ pub fn settings(files: &[(String, String)]) -> Result<Vec<(Vec<String>, Value)>>
     }
     Ok(all)
 }
+
+/// Marks a server that `server move -retire` has stopped, and holds its IDs.
+pub const RETIRED_FILE: &str = "/etc/stead/retired";

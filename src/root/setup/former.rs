@@ -11,6 +11,7 @@ use anyhow::{Context as _, bail, ensure};
 use stead_client::volume::host::teardown;
 use stead_config::Config;
 use stead_config::admin_socket::LOCK;
+use stead_config::flat::RETIRED_FILE;
 use stead_config::machine::{self, MachineRecord};
 use stead_sys::fs::write_atomic;
 use stead_sys::mount_table;
@@ -160,8 +161,8 @@ impl Former {
         } else if main.is_some() {
             fs::remove_file(CONFIG)?;
         }
-        if Path::new(CLIENT_ONLY).exists() {
-            fs::remove_file(CLIENT_ONLY)?;
+        for file in [CLIENT_ONLY, RETIRED_FILE].into_iter().filter(|it| Path::new(it).exists()) {
+            fs::remove_file(file)?;
         }
         if !self.joins_as_server && install::has_setting("server.enabled") {
             let text = "# This host has joined as a client.\nserver {\n  enabled = false\n}\n";
@@ -211,7 +212,8 @@ fn classify(
     }
     let is_installed = found.config.is_some() || config.data_dir.join("server").exists();
     let Some(role) = config.server.as_ref().filter(|_| is_installed) else { return Ok(None) };
-    if joins_as_server && (found.is_member || !role.join.is_empty()) {
+    let is_retired = !found.active && Path::new(RETIRED_FILE).exists();
+    if joins_as_server && !is_retired && (found.is_member || !role.join.is_empty()) {
         return Ok(None);
     }
     let mut data = restore::agent_data(&config.data_dir, &BTreeSet::new());

@@ -276,7 +276,7 @@ const SITE: &str = r#"job "site" {
       name     = "site"
       provider = "nomad"
       port     = "http"
-      tags     = ["traefik.enable=true", "traefik.http.routers.site.rule=Host(`site.test`)"]
+      tags     = ["ingress=site.test"]
     }
     task "t" {
       driver      = "docker"

@@ -285,6 +285,23 @@ fn a_drained_service_waits_for_the_data_of_its_bind_mount() {
 }
 
 #[test]
+fn an_idle_periodic_job_moves_from_the_named_node() {
+    let Some(lab) = Nodes::start(STEAD, 2, NO_MESH) else { return };
+    let text = r#"job "nightly" {
+  type = "batch"
+  periodic { crons = ["0 0 29 2 *"] }
+  task "t" {
+    driver = "docker"
+    config { image = "web:1" }
+  }
+}"#;
+    let server = lab.server();
+    server.ok(&["job", "run", &server.job("nightly.hcl", text)]);
+    server.ok(&["job", "move", "-from", &lab.name(0), "nightly", &lab.name(1)]);
+    assert_eq!(server.api("/v1/moves")[0]["Jobs"][0], "nightly");
+}
+
+#[test]
 fn an_empty_bind_directory_on_the_next_node_is_not_the_data() {
     let config = format!(
         "{NO_MESH}plugin \"docker\" {{\nconfig {{\nvolumes {{\nenabled = true\n}}\n}}\n}}\n"

@@ -14,6 +14,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use stead_api_client::{Call, v1};
+use stead_config::flat::RETIRED_FILE;
 use stead_remote::Destination;
 use stead_remote::host::query;
 use stead_remote::shell::Shell;
@@ -35,8 +36,9 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// A step outlives an interrupted command, so the next command waits for it.
 const LOCK: &str = "exec 9>/run/stead-move.lock; flock -n 9 || \
     until echo Waiting for the step of an earlier command; flock -w 60 9; [ $? != 1 ]; do :; done";
-/// The [`Identity`] of a host whose agent `-retire` has stopped.
-const RETIRED_FILE: &str = "/etc/stead/retired";
+/// The shell treats a long silence as a lost connection.
+const KEEP_ALIVE: &str =
+    "while sleep 300 >/dev/null 2>&1; do echo Still running; done & trap 'kill $!' EXIT";
 /// Deletes the block that `setup -join` has written.
 const DELETE_JOIN: &str = "sed -i '/^  server_join {$/,/^  }$/d' /etc/stead/stead.hcl";
 const LIST_SHARES: &str = "findmnt -ln -o TARGET \
@@ -89,7 +91,7 @@ impl Args {
     }
 }
 
-/// The IDs of a server's agent. Two hosts may have the same name.
+/// The IDs of a server's agent.
 #[derive(Serialize, Deserialize)]
 struct Identity {
     server: String,
@@ -128,7 +130,7 @@ impl Login {
 
     /// Runs `stead` with `arguments`, and shows its output.
     fn stead(&mut self, arguments: &str) -> Result<(), Failure> {
-        let script = format!("{LOCK}; stead {arguments}");
+        let script = format!("{KEEP_ALIVE}; {LOCK}; stead {arguments}");
         match self.shell.run(&script, &mut print).map_err(failed(&self.host))? {
             0 => Ok(()),
             code => Err(Failure::new(format!("{}: the move is not complete", self.host))
@@ -161,6 +163,14 @@ pub(crate) fn run(args: &Args, connection: &Connection) -> Outcome {
     {
         return Err(Failure::new(format!("{} is not the only voter", old.host))
             .hint("run `stead operator shrink -to 1` there first, and `stead operator grow` after the move"));
+    }
+    let name = text(settings::find(&settings::read(&new.host, &mut new.shell)?, "name"));
+    let name = name.map_or_else(|| new.output("read the name", "uname -n"), Ok)?;
+    if member.is_none()
+        && peers.iter().any(|it| it.node.rsplit_once('.').is_some_and(|it| it.0 == name))
+    {
+        return Err(Failure::new(format!("the cluster already has a server named {name}"))
+            .hint("change the new host's name, or set `name` in its /etc/stead"));
     }
     check_shares(&mut old, &mut new)?;
     let settings = Transfer::plan(&mut old, &new.host, &mut new.shell, Scope::Successor)?;
@@ -273,6 +283,7 @@ fn hand_over(args: &Args, new: &mut Login, source: &Identity) -> Result<(), Fail
             "server adopt {} {node}",
             if args.overwrite { "-overwrite" } else { "" }
         ))?;
+        wait(AGENT_TIMEOUT, Duration::ZERO, || check_running(new, source))?;
         print("==> Draining the old host");
         // A system job may be the proxy that forwards the visitors.
         new.stead(&format!("node drain -enable -ignore-system {node}"))?;
@@ -285,6 +296,25 @@ fn hand_over(args: &Args, new: &mut Login, source: &Identity) -> Result<(), Fail
         output::note(
             "warning: /etc/stead on the new host still names servers to join; hint: remove them",
         );
+    }
+    Ok(())
+}
+
+/// Fails if a service is down, or a system job runs only on the old host.
+fn check_running(new: &mut Login, source: &Identity) -> Result<(), Failure> {
+    for job in new.get(&v1::job_reports().namespace("*"))? {
+        let up: u64 = ["running", "complete"].iter().filter_map(|it| job.counts.get(*it)).sum();
+        let is_on_source = job.node_ids.iter().any(|it| Some(it) == source.node.as_ref());
+        let wanted = match job.kind.as_str() {
+            "service" => job.desired,
+            "system" if is_on_source => 2,
+            _ => 0,
+        };
+        if !job.stop && up < wanted {
+            return Err(Failure::new(format!("job {} does not run on {}", job.id, new.host)).hint(
+                "`stead job status` has the cause; fix or stop the job, and run the command again",
+            ));
+        }
     }
     Ok(())
 }
@@ -305,6 +335,7 @@ fn check_moved(args: &Args, new: &mut Login, source: &Identity) -> Result<(), Fa
     if has_jobs || votes || own == source.server {
         return Err(not_moved());
     }
+    check_running(new, source)?;
     let mut data = new.get(&v1::node_data())?;
     data.retain(|it| Some(it.node_id.as_str()) == source.node.as_deref() && !args.leave_volumes);
     data.first().map_or(Ok(()), |it| {

@@ -2,9 +2,11 @@
 //!
 //! A setting or a file that the host already has is never replaced, so a copy can be repeated.
 
+use std::net::SocketAddr;
 use std::path::Path;
 
 use serde_json::Value;
+use stead_config::flat::RETIRED_FILE;
 use stead_remote::shell::Shell;
 use stead_remote::{Destination, RemoteError};
 use stead_sys::escape::{HclKey, HclValue, ShellWord};
@@ -74,8 +76,15 @@ pub(super) fn read(host: &Destination, shell: &mut Shell) -> Result<Vec<Setting>
         .map_err(|error| Failure::with_context(&host.to_string(), &error))
 }
 
-fn find<'a>(all: &'a [Setting], name: &str) -> Option<&'a Value> {
+pub(super) fn find<'a>(all: &'a [Setting], name: &str) -> Option<&'a Value> {
     all.iter().find(|(path, _)| path.join(".") == name).map(|(_, value)| value)
+}
+
+/// Returns whether an entry point listens on an address that no other host has.
+fn binds_own_address((path, value): &Setting) -> bool {
+    let address = value.as_str().and_then(|it| it.parse::<SocketAddr>().ok());
+    is_in("ingress.entry_point", path)
+        && address.is_some_and(|it| !it.ip().is_unspecified() && !it.ip().is_loopback())
 }
 
 fn data_dir(all: &[Setting]) -> String {
@@ -132,7 +141,7 @@ impl Transfer {
         scope: Scope,
     ) -> Result<Self, Failure> {
         let own = read(host, shell)?;
-        let test = format!("test -e {}/tls/cert.pem", data_dir(&own));
+        let test = format!("test -e {}/tls/cert.pem && test ! -e {RETIRED_FILE}", data_dir(&own));
         let has_joined = shell.run(&test, &mut |_| {}).map_err(failed(host))? == 0;
         if has_joined && scope != Scope::Successor {
             return Ok(Self::default());
@@ -143,6 +152,14 @@ impl Transfer {
         let (copied, omitted) =
             all.iter().filter(is_missing).cloned().partition(|it| scope.includes(&it.0));
         let mut plan = Self { copied, omitted, steps: Vec::new() };
+        if let Some((path, _)) = plan.copied.iter().find(|it| binds_own_address(it)) {
+            return Err(Failure::new(format!(
+                "`{}` is an address of {}",
+                path.join("."),
+                server.host
+            ))
+            .hint(format!("set it in /etc/stead on {host} first")));
+        }
         let files = plan.copied.iter().flat_map(|(path, it)| named_files(&path.join("."), it));
         let files = files.collect::<Vec<_>>().join(" ");
         plan.add_files(server, "/", "/", &files)?;
@@ -273,6 +290,16 @@ ingress {
 
     fn parse(text: &str) -> Vec<Setting> {
         stead_config::flat::settings(&[("a.hcl".to_owned(), text.to_owned())]).unwrap()
+    }
+
+    #[test]
+    fn only_a_specific_address_ties_an_entry_point_to_its_host() {
+        for (address, expected) in
+            [(":80", false), ("[::]:80", false), ("127.0.0.1:80", false), ("10.0.0.1:80", true)]
+        {
+            let text = format!("ingress {{\nentry_point \"a\" {{ address = {address:?} }}\n}}");
+            assert_eq!(parse(&text).iter().any(binds_own_address), expected, "{address}");
+        }
     }
 
     #[test]

@@ -108,20 +108,19 @@ async fn fill_static_volumes(client: &Client, all: &MoveRequest) -> Result<(), F
     let nodes = client.call(v1::nodes(), CONTEXT).await?;
     let own = nodes.into_iter().find(|it| it.id == all.to).unwrap_or_default();
     for (name, volume) in own.host_volumes {
-        let is_empty = fs::read_dir(&volume.path).is_ok_and(|mut it| it.next().is_none());
         let moved = client.call(v1::moves(), CONTEXT).await?;
-        let has_moved = moved.iter().any(|it| {
+        let last = moved.iter().filter(|it| {
             [Move::SUCCEEDED, Move::UNHEALTHY].contains(&it.status.as_str())
-                && it.to == own.name
                 && it.volumes.contains(&name)
         });
-        if volume.id.is_empty() && is_empty && !has_moved {
+        let has_moved = last.max_by_key(|it| it.started).is_some_and(|it| it.to == own.name);
+        if volume.id.is_empty() && !has_moved {
             let request = MoveRequest { volume: name, overwrite: false, ..all.clone() };
             match is_pending(client, &request).await {
                 Ok(true) => _ = moves::complete(client, &request).await?,
                 Ok(false) => {}
                 Err(it) => {
-                    output::note(format!("warning: {} stays empty: {}", volume.path, it.text))
+                    output::note(format!("warning: {} was not copied: {}", volume.path, it.text));
                 }
             }
         }

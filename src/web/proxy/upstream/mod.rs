@@ -110,7 +110,9 @@ pub(crate) async fn forward(
     let is_grpc = headers::is_grpc(&request);
     let is_upgrade = request.headers().contains_key(UPGRADE);
     let pinned = route.service.sticky_cookie.as_ref().and_then(|it| cookie(request.headers(), it));
-    while attempts.tried.len() < MAX_INSTANCES {
+    while attempts.tried.len() < MAX_INSTANCES
+        || attempts.await_move(&worker.view(), &route.name).await
+    {
         // An instance that has left the table gets no new request, however long this one waited.
         let view = worker.view();
         let current = if Rc::ptr_eq(&view, first_view) {

@@ -160,6 +160,19 @@ pub(super) async fn select(
 ) -> NodeApiResult<Option<Selected>> {
     let state = store.0.state();
     let mut located = locate_all(store, &state);
+    if purpose == Purpose::Move
+        && let Some(from) = find_node(&state, &request.from)?
+    {
+        // Nothing records the node of a periodic or parameterized job whose runs were collected.
+        let key = JobKey::new(namespace(request), request.job.as_str());
+        let is_parent = state.job(&key).is_some_and(|job| job.is_parent());
+        for it in located
+            .iter_mut()
+            .filter(|it| is_parent && it.instance.job == key && it.nodes.is_empty())
+        {
+            it.nodes.insert(from.id.clone());
+        }
+    }
     let node = source_node(&state, request, &located)?;
     located.retain(|one| one.nodes.contains(&node.id));
     let (mut items, mut all) = (users::dynamic_items(&state, &node), Vec::new());
