@@ -21,6 +21,8 @@ use crate::exposure::set_attribute;
 use crate::volume::writers;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+/// Applies while only an alert depends on the result.
+const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 /// Exceeds the 30 s after which the kernel resets a SATA or NVMe disk, which may then recover.
 const HANG_TIME: Duration = Duration::from_secs(40);
 
@@ -35,16 +37,19 @@ pub(crate) struct Probe {
     /// A task may mount a file system that is meant to be read-only without `:ro`.
     was_writable: bool,
     fault: Option<&'static str>,
+    /// The allocations that last wrote the directory, and when. They may crash before a probe fails.
+    users: (Vec<String>, Duration),
 }
 
 impl Probe {
-    fn advance(&mut self, dir: &Path, own: &Path, now: Duration) {
+    fn advance(&mut self, dir: &Path, own: &Path, interval: Duration) {
+        let now = uptime();
         if let Some(result) = self.running.as_mut().and_then(|it| it.now_or_never()) {
             self.running = None;
             self.record(&result.unwrap_or_else(|error| Err(error.into())));
         }
-        let age = self.started.map_or(INTERVAL, |at| now.saturating_sub(at));
-        if self.running.is_none() && age >= INTERVAL {
+        let age = self.started.map_or(interval, |at| now.saturating_sub(at));
+        if self.running.is_none() && age >= interval {
             let (dir, own) = (dir.to_owned(), own.to_owned());
             (self.started, self.running) =
                 (Some(now), Some(spawn_blocking(move || write(&dir, &own))));
@@ -77,8 +82,8 @@ fn write(dir: &Path, own: &Path) -> io::Result<()> {
 
 impl ClientEndpoint {
     /// Publishes the results of the earlier probes, and starts the next ones. They cover the state
-    /// directory, and the data of the allocations with a fencing lease. Returns whether there is a
-    /// fault. Never waits for a disk.
+    /// directory, and the data of the allocations with a fencing lease. Returns whether to call
+    /// it again even without a lease. Never waits for a disk.
     #[doc(hidden)]
     pub fn probe_disks(&self) -> bool {
         let (client, fenced) = (&self.client, self.allocs_to_fence());
@@ -92,17 +97,24 @@ impl ClientEndpoint {
             }
         }
         let mut probes = client.fences.disks.lock().unwrap_or_else(PoisonError::into_inner);
-        // A fault outlasts the allocations that have failed over because of it.
-        probes.retain(|dir, it| it.fault.is_some() || users.contains_key(dir));
-        for dir in users.keys() {
-            probes.entry(dir.clone()).or_default().was_writable |= dir == own;
+        for (dir, allocs) in users {
+            let probe = probes.entry(dir.clone()).or_default();
+            probe.was_writable |= dir == *own;
+            probe.users = (allocs.into_iter().map(str::to_owned).collect(), uptime());
         }
+        // A fault outlasts the allocations that have failed over because of it.
+        probes.retain(|_, it| it.fault.is_some() || uptime() < it.users.1 + HANG_TIME * 2);
+        let is_needed = probes.len() > 1 || probes.values().any(|it| it.fault.is_some());
         let (mut faults, mut affected) = (Vec::new(), BTreeSet::new());
         for (dir, probe) in probes.iter_mut() {
-            probe.advance(dir, own, uptime());
+            probe.advance(
+                dir,
+                own,
+                if is_needed || !fenced.is_empty() { INTERVAL } else { IDLE_INTERVAL },
+            );
             if let Some(fault) = probe.fault {
                 faults.push(format!("the disk of {} {fault}", dir.display()));
-                affected.extend(users.remove(dir).unwrap_or_default());
+                affected.extend(probe.users.0.iter().map(String::as_str));
             }
         }
         let affected = if affected.contains(ALL) { vec![ALL] } else { Vec::from_iter(affected) };
@@ -110,7 +122,7 @@ impl ClientEndpoint {
         if set_attribute(client, DISK_FAULT, &faults.join("; ")) && !faults.is_empty() {
             tracing::error!(?faults, "the node cannot write to a disk");
         }
-        !faults.is_empty()
+        is_needed || !faults.is_empty()
     }
 }
 

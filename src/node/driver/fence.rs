@@ -63,8 +63,9 @@ impl Lease {
         self.deadline.min(now + stead_model::fencing::LEASE) + FALLBACK_DELAY
     }
 
-    /// Kills all tasks, including frozen ones.
-    fn expire(&self, dir: &Path) -> io::Result<()> {
+    /// Kills all tasks, including frozen ones, and returns their cgroups. Does not wait, because a task
+    /// on a hung disk would delay the renewal of other leases.
+    fn expire(&self, dir: &Path) -> io::Result<Vec<Cgroup>> {
         record_expiry(dir);
         let mut cgroups = Vec::new();
         for parent in &self.parents {
@@ -74,7 +75,7 @@ impl Lease {
             // A task that is stuck in the kernel must not delay the others. The next step retries.
             drop(cgroup.send_kill());
         }
-        cgroups.iter().try_for_each(Cgroup::kill)
+        Ok(cgroups)
     }
 }
 
@@ -217,7 +218,7 @@ pub(crate) fn watch(dir: &Path) -> io::Result<()> {
         let mut wake = now + POLL_INTERVAL;
         if now < lease.deadline && dir.exists() {
             wake = wake.min(lease.deadline);
-        } else if lease.expire(dir).is_ok() {
+        } else if lease.expire(dir).and_then(|all| all.iter().try_for_each(Cgroup::kill)).is_ok() {
             return Ok(());
         }
         let flags = ClockNanosleepFlags::TIMER_ABSTIME;

@@ -309,6 +309,32 @@ fn jobs_of_a_shared_network_are_placed_copied_failed_over_and_moved_together() {
 }
 
 #[test]
+fn a_stopped_database_is_no_lost_node_and_a_manual_partner_departs_with_it() {
+    let Some(lab) = Nodes::start(STEAD, 2, NO_MESH) else { return };
+    let (server, source) = (lab.server(), lab.name(1));
+    let await_jobs = |jobs: &[&str]| {
+        await_copy(&lab, "it has all jobs", |it| {
+            it["Jobs"] == json!(jobs) && it["Status"] == "current"
+        })
+    };
+    up(&lab, "db", "x-stead-standby: true\nx-stead-failover: auto", "back", &["-node", &source]);
+    up(&lab, "front", "", "back", &[]);
+    await_jobs(&["db", "front"]);
+    server.ok(&["job", "stop", "db"]);
+    let stopped = stead_sys::clock::monotonic();
+    eventually("the lease would have expired", || {
+        assert_eq!(server.api("/v1/failovers"), json!([]));
+        (stopped.elapsed() > Duration::from_secs(35)).then_some(())
+    });
+
+    server.ok(&["job", "start", "db"]);
+    up(&lab, "app", "x-stead-standby: true", "back", &[]);
+    assert_eq!(await_jobs(&["app", "db", "front"])["IsAutomatic"], false);
+    lab.nodes[1].ok(&["node", "drain", "-self", "-enable", "-yes"]);
+    assert_eq!(["app", "db", "front"].map(|job| node_of(&lab, job)), [0; 3]);
+}
+
+#[test]
 fn a_copy_that_its_node_has_lost_has_no_age() {
     let Some(mut lab) = start(2, 1) else { return };
     lab.nodes[1].kill();

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use stead_model::{AllocId, DeploymentId, EvalId, JobKey, JobStatus, NodeId};
+use stead_model::node::Eligibility;
+use stead_model::{AllocId, DeploymentId, EvalId, JobKey, JobStatus, NodeId, NodeStatus};
 
 use super::transaction::Transaction;
 use super::{job, status, version};
@@ -69,7 +70,12 @@ fn jobs(tx: &mut Transaction<'_>, keys: &[JobKey]) {
 fn nodes(tx: &mut Transaction<'_>, ids: &[NodeId]) {
     for id in ids {
         let is_idle = tx.state.allocs_by_node_non_terminal(id).next().is_none();
-        let is_not_ready = tx.state.node(id).is_some_and(|node| !node.is_ready());
+        // An older server applies this too, and knows nothing of failed disks.
+        let is_not_ready = tx.state.node(id).is_some_and(|it| {
+            it.status != NodeStatus::Ready
+                || it.drain_strategy.is_some()
+                || it.scheduling_eligibility != Eligibility::Eligible
+        });
         if is_idle && is_not_ready {
             tx.remove_node(id);
         }

@@ -44,6 +44,8 @@ pub struct Moves {
     cx: Arc<Context>,
     grantor: fence::Grantor,
     departures: failover::departure::Attempts,
+    /// Whether the last granted leases do not expire.
+    is_unlimited: tokio::sync::watch::Sender<bool>,
     backups: Arc<Backups>,
     updates: Arc<Updates>,
     /// Held while a request checks and writes journals.
@@ -115,6 +117,7 @@ impl Moves {
             cx: Arc::clone(cx),
             grantor: fence::Grantor::default(),
             departures: Mutex::default(),
+            is_unlimited: tokio::sync::watch::Sender::default(),
             backups: Arc::clone(backups),
             updates: Arc::clone(updates),
             requests: tokio::sync::Mutex::default(),

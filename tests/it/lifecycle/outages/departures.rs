@@ -107,6 +107,8 @@ fn depart_without_standby(site: &Site<'_>, depart: impl FnOnce(usize)) -> Standb
     let third = 3 - copy.source - copy.node;
     cluster.cli(third, "node eligibility -self -disable").unwrap();
     cluster.make_leader(third);
+    // A rebooted host keeps this machine's uptime, so the leader must have stamped the copy.
+    site.settle();
     cluster.inject(Fault::PowerCut, copy.node);
     site.await_service(&[copy.source]);
     depart(copy.source);

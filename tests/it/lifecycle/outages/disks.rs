@@ -14,6 +14,7 @@ use super::cluster::NAMES;
 use super::site::{Setup, Site, with_site};
 use crate::alerts::receiver::alerts_in;
 use crate::lifecycle::host::Disk;
+use crate::lifecycle::world::until;
 
 const BOTH: &[Disk] = &[Disk::Volumes, Disk::Data];
 
@@ -66,10 +67,14 @@ fn survive_two_failures<T>(site: &Site<'_>, fail: fn(&Path) -> T) -> Vec<T> {
         println!("the site is back after {:.1?}", start.elapsed());
         assert!(cluster.runs_database(copy.node));
         assert_eq!(&expected - &site.stored(copy.node), BTreeSet::new(), "copied writes are lost");
-        let title = format!("Node {} cannot write to its disk", NAMES[copy.source]);
+        // A server without its data directory can report nothing.
+        let problem = if disks.len() == 1 { "cannot write to its disk" } else { "is unreachable" };
+        let title = format!("Node {} {problem}", NAMES[copy.source]);
         receiver.wait_until(&title, |requests| {
             alerts_in(requests).into_iter().find(|it| it["Title"] == title)
         });
+        let operations = cluster.cli(copy.node, "operation list").unwrap();
+        assert!(!operations.contains("stuck"), "{operations}");
     }
     failed
 }
@@ -90,5 +95,24 @@ fn the_site_leaves_a_hung_disk() {
         let database = site.writes().pop().unwrap().database;
         drop(frozen);
         assert_eq!(site.settle().1, database, "the disks' return restarted the database");
+    });
+}
+
+#[test]
+fn a_disk_that_recovers_before_the_promotion_loses_no_write() {
+    with_disks(|site| {
+        let (cluster, copy) = (site.cluster, site.settle().0);
+        let frozen = Frozen::new(&cluster.host(copy.source).device(Disk::Volumes));
+        let await_status = |status: &str| {
+            until(|| {
+                let all = cluster.get(copy.node, "failovers")?;
+                (all[0]["Status"] == status).then_some(()).ok_or_else(|| all.to_string())
+            })
+        };
+        await_status("running");
+        drop(frozen);
+        await_status("failed");
+        assert_eq!(site.settle().0.source, copy.source);
+        site.assert_no_loss(copy.source);
     });
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use stead_client::fence::needs_lease;
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
+use stead_model::fencing::DISK_FAULT;
 use stead_model::volume_claim::VolumeClaim;
 use stead_model::{
     Allocation, ClientStatus, DeploymentStatus, DesiredStatus, Index, Job, JobKey, JobType, NodeId,
@@ -16,6 +17,7 @@ use stead_server::RegisterJob;
 use stead_state::{Operation, State};
 
 use super::entry::Entry;
+use crate::feature::fence;
 use crate::feature::journal::{Instance, Item, Journal};
 use crate::feature::leader::{jobs, users};
 
@@ -53,7 +55,11 @@ pub(super) fn claimed_nodes(store: &Store, plan: &Journal) -> BTreeSet<NodeId> {
 /// happens after an operator has released their claims.
 pub(super) fn strays<'a>(state: &'a State, plan: &Journal) -> Vec<&'a Arc<Allocation>> {
     let all = plan.instances.iter().flat_map(|instance| jobs::allocs(state, instance));
-    all.filter(|it| it.node_id != plan.source && !it.is_client_terminal()).collect()
+    // A task that an earlier failover has killed cannot exit while its disk hangs.
+    let hangs = |it: &Allocation| {
+        it.is_server_terminal() && fence::has_flag(state, &it.node_id, DISK_FAULT)
+    };
+    all.filter(|it| it.node_id != plan.source && !it.is_client_terminal() && !hangs(it)).collect()
 }
 
 /// Returns whether the source has an allocation under a fencing lease.

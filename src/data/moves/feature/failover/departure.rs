@@ -11,7 +11,7 @@ use stead_alert::{Alert, Event};
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::fencing::LEAVING;
-use stead_model::{JobKey, NodeId};
+use stead_model::{JobKey, JobType, NodeId};
 use stead_operation::Lease;
 use stead_operation::phases::{FailoverPhase, Phase as _};
 use stead_state::State;
@@ -26,6 +26,8 @@ use crate::feature::{Moves, conflict, fence};
 
 /// Time for which an obstacle is expected to pass, such as a copy that follows a recent change.
 const RETRY_TIME: Duration = Duration::from_secs(30);
+/// The same while an operation, a deployment or the pass to a new standby is in progress.
+const BUSY_TIME: Duration = Duration::from_mins(4);
 
 /// The handovers of the current departures, by the ID of their set. Never held across an await.
 pub(crate) type Attempts = Mutex<BTreeMap<String, Attempt>>;
@@ -34,7 +36,7 @@ pub(crate) type Attempts = Mutex<BTreeMap<String, Attempt>>;
 pub(crate) struct Attempt {
     source: NodeId,
     started: Duration,
-    /// Each failover stops the jobs, so one that was undone is not repeated.
+    /// Each failover stops the jobs, so one that was undone is repeated only while they are down.
     is_submitted: bool,
     /// The agent no longer waits. A drain does.
     has_failed: bool,
@@ -75,6 +77,22 @@ pub(crate) fn may_leave(cx: &Moves, state: &State, node: &NodeId) -> bool {
         && trigger::watched(state).iter().all(|set| set.source != *node || has_failed(set))
 }
 
+/// A drained node cannot start the jobs again after an undo.
+fn is_down(state: &State, set: &Set) -> bool {
+    set.jobs.iter().any(|key| {
+        state.job(key).is_some_and(|it| !it.stop && it.kind == JobType::Service)
+            && state.allocs_by_job_non_terminal(key).next().is_none()
+    })
+}
+
+fn is_busy(state: &State, set: &Set) -> bool {
+    let is_changing = |key| {
+        Lease::of_job(state, key).is_some()
+            || state.latest_deployment(key).is_some_and(|it| it.is_active())
+    };
+    (set.next.is_some() && set.error.is_empty()) || set.jobs.iter().any(is_changing)
+}
+
 /// Starts the handover of a set, or records that it is impossible.
 pub(super) async fn attempt(cx: &Moves, store: &Store, set: &Set) {
     let new = Attempt {
@@ -89,15 +107,24 @@ pub(super) async fn attempt(cx: &Moves, store: &Store, set: &Set) {
     if attempt.has_failed && is_stopping {
         return;
     }
+    if !is_stopping
+        && is_down(&state, set)
+        && uptime() > attempt.started + RETRY_TIME
+        && attempt.is_submitted
+    {
+        (attempt.is_submitted, attempt.started) = (false, uptime());
+    }
+    let limit = if is_busy(&state, set) { BUSY_TIME } else { RETRY_TIME };
     let result = if attempt.is_submitted {
         Err(conflict("the failover was undone"))
     } else {
         start(cx, store, set).await
     };
     attempt.is_submitted |= result.is_ok();
+    attempt.has_failed &= result.is_err();
     let failure = result.err().filter(|it| {
         !attempt.has_failed
-            && (it.kind != ErrorKind::Unavailable || uptime() > attempt.started + RETRY_TIME)
+            && (it.kind != ErrorKind::Unavailable || uptime() > attempt.started + limit)
     });
     attempt.has_failed |= failure.is_some();
     let id = format!("{}-{}", set.id, attempt.started.as_secs());
@@ -126,9 +153,7 @@ async fn start(cx: &Moves, store: &Store, set: &Set) -> NodeApiResult<()> {
     if !state.nodes().any(|it| can_take(&it.id)) {
         return Err(conflict("no other node is ready"));
     }
-    if !set.blocker.is_empty() && set.standby().is_some_and(can_take) {
-        return Err(conflict(&set.blocker));
-    }
+
     let delayed = |text: &str| fail(ErrorKind::Unavailable, text);
     // A failover ends the wait of an earlier one by itself.
     let lease = |key| Lease::of_job(&state, key).filter(|it| it.kind != FailoverPhase::KIND);

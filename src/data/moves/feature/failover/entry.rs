@@ -40,6 +40,9 @@ pub(super) struct Entry {
     pub plan: Journal,
     /// Whether the operator has chosen the copy although the source may respond.
     pub is_forced: bool,
+    /// Whether the source reported a failed disk at the request. It may then respond throughout.
+    #[serde(default)]
+    pub has_disk_fault: bool,
     #[serde(default)]
     pub back: Back,
     /// Whether the claims may keep the instances from being placed.

@@ -3,6 +3,7 @@
 use stead_feature::calls::within;
 use stead_feature::{Store, fail, now};
 use stead_http::node_api::NodeApiResult;
+use stead_model::fencing::DISK_FAULT;
 use stead_model::{DeploymentStatus, project};
 use stead_operation::phases::FailoverPhase;
 use stead_state::State;
@@ -92,6 +93,7 @@ pub(super) async fn prepare(
         revision,
         plan,
         is_forced: occasion == Occasion::Forced,
+        has_disk_fault: fence::has_flag(&state, &set.source, DISK_FAULT),
         back: super::back::Back::default(),
         has_blocked: false,
         held: Vec::new(),

@@ -38,8 +38,7 @@ pub(super) async fn run(
     wanted: &Lease,
 ) -> NodeApiResult<()> {
     let cause = Cause::Failed(format!("{} cancelled it", wanted.holder()));
-    // A node whose disk has failed responds throughout its automatic failover.
-    let mut was_silent = !entry.view.automatic;
+
     loop {
         let mut leases = Lease::all(&store.0.state());
         leases.retain(|it| it.id != wanted.id && it.overlap(wanted).is_some());
@@ -66,12 +65,9 @@ pub(super) async fn run(
         if ids.is_empty() {
             return Ok(());
         }
-        if !entry.is_forced && !entry.view.lossless {
-            let is_silent = !responds(cx, store, &entry.plan.source).await;
-            if was_silent && !is_silent {
-                return Err(conflict(format!("node {} responds again", entry.view.from)));
-            }
-            was_silent = is_silent;
+        let expects_silence = !(entry.is_forced || entry.view.lossless || entry.has_disk_fault);
+        if expects_silence && responds(cx, store, &entry.plan.source).await {
+            return Err(conflict(format!("node {} responds again", entry.view.from)));
         }
         for id in ids {
             if let Err(error) = cx.backups.engine.cancel_with(&id, cause.clone()).await {

@@ -10,7 +10,7 @@ use stead_alert::{Alert, Event};
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
-use stead_model::fencing::LEAVING;
+use stead_model::fencing::{DISK_FAULT, LEAVING};
 use stead_model::trash::{RETENTION_DAYS, names};
 use stead_operation::feature::Operation as _;
 use stead_operation::feature::jobs::stop_allocs;
@@ -72,14 +72,16 @@ fn needed(state: &State, entry: &Entry) -> Vec<NodeId> {
     }
 }
 
-/// Returns a node that is needed and down, or that the jobs cannot return to while it departs.
-/// A removed node can register again.
+/// Returns a node that is needed and down or without its disk, or that the jobs cannot return
+/// to while it departs. A removed node can register again.
 pub(super) fn awaited(state: &State, entry: &Entry) -> Option<NodeId> {
     let is_closed = |node: &NodeId| {
         let is_return = entry.back.old == OldData::Retired && *node == entry.plan.source;
         // The data of a stopping agent stays in place, because it may exit at any moment.
         state.node(node).is_some_and(|it| {
-            (is_return && it.drain_strategy.is_some()) || it.attributes.contains_key(LEAVING)
+            (is_return && it.drain_strategy.is_some())
+                || it.attributes.contains_key(LEAVING)
+                || it.attributes.contains_key(DISK_FAULT)
         })
     };
     needed(state, entry).into_iter().find(|node| !is_up(state, node) || is_closed(node))

@@ -7,6 +7,7 @@ use serde_json::json;
 use stead_alert::{Alert, Event};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
+use stead_model::fencing::DISK_FAULT;
 use stead_model::{JobKey, NodeId};
 use stead_operation::feature::jobs::{is_up as is_job_up, stop_allocs};
 use stead_operation::feature::{Operation, Request};
@@ -276,6 +277,11 @@ impl Run<'_> {
         if view.automatic && !fence::is_fenced(&store.0.state(), &plan.source, &keys) {
             return Err(conflict(format!("a task on {from} runs without a fencing lease")));
         }
+        let has_recovered = self.entry.has_disk_fault
+            && !fence::has_flag(&store.0.state(), &plan.source, DISK_FAULT);
+        if view.automatic && has_recovered && responds(cx, store, &plan.source).await {
+            return Err(conflict(format!("the disk of {from} works again")));
+        }
         if !view.automatic && !*is_forced && is_up(&store.0.state(), &plan.source) {
             return Err(conflict(format!("node {from} responds again")));
         }
@@ -378,13 +384,18 @@ impl Run<'_> {
             jobs::await_started(judge.store, plan).await?;
             jobs::await_healthy(judge.cx, judge.store, plan).await
         };
-        let verdict = tokio::select! {
-            verdict = healthy => verdict,
-            Err(error) = judge.watch_crashes().boxed() => Err(error),
+        // A job that was already broken says nothing about the destination.
+        let were_all_up = plan
+            .instances
+            .iter()
+            .all(|it| !it.should_run || judge.entry.back.healthy.contains(&it.job));
+        let (verdict, is_evidence) = tokio::select! {
+            verdict = healthy => (verdict, were_all_up),
+            Err(error) = judge.watch_crashes().boxed() => (Err(error), true),
             never = retire::early(self).boxed() => match never {},
         };
         let has_failed = verdict.as_ref().is_err_and(|it| it.kind != ErrorKind::Unavailable);
-        self.entry.back.is_due = has_failed && !self.entry.back.healthy.is_empty();
+        self.entry.back.is_due = has_failed && is_evidence && !self.entry.back.healthy.is_empty();
         verdict?;
         jobs::place(self.store, plan, Placement::Moved).await
     }

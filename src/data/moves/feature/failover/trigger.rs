@@ -10,6 +10,7 @@ use stead_alert::{Alert, Event};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::JobKey;
+use stead_model::fencing::LEAVING;
 use stead_operation::Lease;
 use stead_state::records::RECORD_TOPIC;
 use stead_state::{State, Table, Topic};
@@ -65,7 +66,7 @@ pub(super) fn watched(state: &State) -> Vec<Set> {
         state.job(key).is_some_and(|job| !job.stop) || Lease::of_job(state, key).is_some()
     };
     let mut sets = Set::all(state);
-    sets.retain(|set| set.is_automatic(state) && set.jobs.iter().any(is_wanted));
+    sets.retain(|set| set.has_leases(state) && set.jobs.iter().any(is_wanted));
     sets
 }
 
@@ -109,7 +110,11 @@ async fn start(cx: &Moves, store: &Store, set: &Set) -> NodeApiResult<()> {
     let entry = entry.ok_or_else(|| conflict("the job has no complete standby copy"))?;
     let interval = set.settings(&store.0.state()).iter().map(|it| it.interval).min();
     let age = Duration::from_millis(entry.view.lost_millis);
-    if age > MAX_LAG.saturating_add(interval.unwrap_or_default().to_std()) {
+    // A stopped node wrote nothing while it was waited for.
+    let has_waited = fence::has_flag(&store.0.state(), &set.source, LEAVING);
+    let wait =
+        if has_waited { fence::wait(&store.0.state(), set).to_std() } else { Duration::ZERO };
+    if age.saturating_sub(wait) > MAX_LAG.saturating_add(interval.unwrap_or_default().to_std()) {
         return Err(conflict(format!("the standby copy is {} minutes old", age.as_secs() / 60)));
     }
     routes::submit(cx, store, entry).await.map(drop)

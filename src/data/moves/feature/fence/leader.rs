@@ -151,7 +151,8 @@ pub(crate) fn has_flag(state: &State, node: &NodeId, flag: &str) -> bool {
     state.node(node).is_some_and(|it| it.attributes.contains_key(flag))
 }
 
-fn wait(state: &State, set: &Set) -> Nanos {
+/// Returns the time for which a cleanly stopped source is waited for.
+pub(crate) fn wait(state: &State, set: &Set) -> Nanos {
     set.settings(state).iter().map(|it| it.wait).max().unwrap_or_default()
 }
 
@@ -166,7 +167,7 @@ fn disk_fault<'a>(state: &'a State, set: &Set) -> Option<&'a String> {
 /// Returns why the jobs of a set are fenced, if they are and no failover has begun.
 pub(crate) fn explain(state: &State, set: &Set) -> Option<String> {
     let name = &set.source_name;
-    if set.failover.is_some() || !set.is_automatic(state) {
+    if set.failover.is_some() || !set.has_leases(state) {
         return None;
     }
     if let Some(fault) = disk_fault(state, set) {
@@ -195,7 +196,8 @@ pub(crate) fn is_lost(cx: &Moves, store: &Store, set: &Set) -> bool {
     let term = store.0.raft().leadership().borrow().term();
     let cold_start = cx.grantor.cold_start.get().filter(|it| Some(it.0) == term);
     let is_overdue = cx.grantor.with(store, |ledger, now| {
-        let is_booting = cold_start.is_some_and(|(_, at)| now < *at + wait.min(BOOT_WAIT));
+        // Without a cold start in this term, the time counts from the host's boot.
+        let is_booting = now < cold_start.map_or(Duration::ZERO, |it| it.1) + wait.min(BOOT_WAIT);
         ledger.is_overdue(node, now, has_flag(&state, node, LEAVING).then_some(wait))
             && (!is_booting || ledger.knows(node))
     });
@@ -204,9 +206,11 @@ pub(crate) fn is_lost(cx: &Moves, store: &Store, set: &Set) -> bool {
         is_down(state.node(node).map(Arc::as_ref))
             || allocs(&state, node, &jobs)
                 .iter()
-                .any(|it| it.client_status == ClientStatus::Running)
+                .any(|it| needs_lease(it) && it.client_status == ClientStatus::Running)
     };
     ((is_overdue.unwrap_or_default() && is_missed()) || disk_fault(&state, set).is_some())
+        && (!set.is_unlimited || state.node(node).is_some())
+        && set.is_automatic(&state)
         && is_fenced(&state, node, &jobs)
 }
 

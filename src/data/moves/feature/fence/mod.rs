@@ -11,7 +11,7 @@ use stead_model::{AllocId, Allocation, JobKey, project};
 
 pub(crate) use self::leader::{
     Grantor, explain, has_flag, is_fenced, is_lost, note_cold_start, reinstate, renew,
-    revoke_and_wait,
+    revoke_and_wait, wait,
 };
 pub(crate) use self::node::{keep_leases, leave};
 

@@ -30,9 +30,11 @@ pub(crate) async fn keep_leases(cx: Arc<Moves>) {
     let mut renewed = boot_time();
     // The end of the last ordinary lease that this process was granted.
     let mut limit = Duration::ZERO;
+    let mut is_probing = false;
     loop {
         let allocs = node.enforce_leases().await;
-        let has_fault = (!allocs.is_empty()
+        is_probing = (is_probing
+            || !allocs.is_empty()
             || node.node().attributes.contains_key(stead_model::fencing::DISK_FAULT))
             && node.probe_disks();
         let only_voter = cx.server.as_ref().filter(|it| it.is_only_voter());
@@ -62,7 +64,7 @@ pub(crate) async fn keep_leases(cx: Arc<Moves>) {
         if holders.is_empty() {
             tokio::select! {
                 () = node.lease_wanted() => {}
-                () = tokio::time::sleep(RENEWAL_INTERVAL), if has_fault => {}
+                () = tokio::time::sleep(RENEWAL_INTERVAL), if is_probing => {}
             }
             renewed = boot_time();
             continue;
@@ -89,6 +91,7 @@ pub(crate) async fn keep_leases(cx: Arc<Moves>) {
                 node.extend_lease(&holder.alloc, decide).await;
             }
             (renewed, limit) = (sent, sent + LEASE);
+            cx.is_unlimited.send_replace(is_unlimited);
             if only_voter.is_some() && !is_unlimited { RETRY_INTERVAL } else { RENEWAL_INTERVAL }
         } else {
             tracing::debug!(?response, "failed to renew the fencing leases");
@@ -107,9 +110,15 @@ pub(crate) async fn keep_leases(cx: Arc<Moves>) {
 /// keep running for the rest of their lease, and the leader then waits for this node.
 pub(crate) async fn leave(cx: &Moves) {
     let Ok(node) = cx.node() else { return };
-    if cx.server.as_ref().is_some_and(Server::is_only_voter)
-        || !node.assigned_allocs().iter().any(|it| needs_lease(it))
-    {
+    if !node.assigned_allocs().iter().any(|it| needs_lease(it)) {
+        return;
+    }
+    if cx.server.as_ref().is_some_and(Server::is_only_voter) {
+        // Right after a shrink or a first start, the leases still have their limit.
+        let mut is_unlimited = cx.is_unlimited.subscribe();
+        if node.assigned_allocs().iter().any(|it| needs_lease(it) && !it.is_terminal()) {
+            drop(tokio::time::timeout(REQUEST_TIMEOUT * 2, is_unlimited.wait_for(|it| *it)).await);
+        }
         return;
     }
     tracing::info!(

@@ -63,6 +63,9 @@ pub(crate) struct Set {
     /// record stays, because the disk with the copy may return.
     #[serde(default)]
     pub is_missing: bool,
+    /// Whether the leases of the source did not expire at the last pass. Outlasts the node's record.
+    #[serde(default)]
+    pub is_unlimited: bool,
 }
 
 /// A complete copy.
@@ -103,6 +106,7 @@ impl Set {
             is_doubtful: false,
             is_retired: false,
             is_missing: false,
+            is_unlimited: false,
         }
     }
 
@@ -173,10 +177,14 @@ impl Set {
 
     /// Returns whether every job with data is fenced, so that a failover needs no command.
     pub(crate) fn is_automatic(&self, state: &State) -> bool {
-        let jobs = || self.jobs.iter().filter_map(|key| state.job(key));
-        jobs().any(|job| standby::is_automatic(job))
-            && !jobs().any(|job| needs_command(state, job))
-            && !super::duty::is_superseded(state, self)
+        let mut jobs = self.jobs.iter().filter_map(|key| state.job(key));
+        self.has_leases(state) && !jobs.any(|job| needs_command(state, job))
+    }
+
+    /// Returns whether one of the jobs stops when its node's agent does.
+    pub(crate) fn has_leases(&self, state: &State) -> bool {
+        let mut jobs = self.jobs.iter().filter_map(|key| state.job(key));
+        jobs.any(|job| standby::is_automatic(job)) && !super::duty::is_superseded(state, self)
     }
 
     /// Makes `node` the source after a failover. Can be repeated.

@@ -8,6 +8,7 @@ use serde_json::json;
 use stead_feature::Store;
 use stead_feature::calls::within;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_model::fencing::UNLIMITED;
 use stead_model::{Index, JobKey};
 use stead_state::State;
 use stead_sys::clock;
@@ -23,7 +24,7 @@ use crate::feature::leader::images::Build;
 use crate::feature::leader::jobs;
 use crate::feature::leader::plan::standby::{Fit, Source};
 use crate::feature::leader::remote::Remote;
-use crate::feature::{Moves, conflict, replica};
+use crate::feature::{Moves, conflict, fence, replica};
 
 /// Timeout of the requests that copy nothing.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
@@ -112,6 +113,7 @@ pub(super) async fn refresh(
         (it.copy, it.next, it.is_doubtful) = (Some(copy.clone()), None, false);
         (it.error, it.blocker) = (String::new(), blocker.clone());
         it.is_missing = false;
+        it.is_unlimited = fence::has_flag(&store.0.state(), &it.source, UNLIMITED);
         it.preferred.take_if(|node| *node == target);
     };
     let set = edit(store, &set, record).await?;

@@ -7,6 +7,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
+use stead_model::fencing::DISK_FAULT;
 use stead_model::{AllocId, ClientStatus, Index, JobKey, NodeId, NodeStatus, colocation};
 use stead_state::records::RECORD_TOPIC;
 use stead_state::{JobClass, State, Table, Topic};
@@ -17,7 +18,7 @@ use super::choice::{self, History};
 use super::duty::{self, Duty};
 use super::record::Set;
 use super::{refresh, retire, status};
-use crate::feature::Moves;
+use crate::feature::{Moves, fence};
 
 /// The state that a duty depends on.
 static TOPICS: [Topic; 6] = [
@@ -160,9 +161,12 @@ async fn tend(cx: &Moves, store: &Store, id: String) -> String {
             result = perform(cx, store, &set, &occasion.duty, &mut history).boxed() => result,
             () = until(store, &TOPICS, is_obsolete) => continue,
         };
-        retry = if result.is_ok() { Duration::ZERO } else { RETRY.after(retry) };
+        // An owner who removes a blocker on the standby's host changes nothing in the state.
+        let is_current = result.is_ok()
+            && Set::find(&store.0.state(), &id).is_none_or(|it| it.blocker.is_empty());
+        retry = if is_current { Duration::ZERO } else { RETRY.after(retry) };
         let is_periodic = result.is_err() || matches!(occasion.duty, Duty::Refresh(_));
-        let delay = if result.is_ok() {
+        let delay = if is_current {
             interval.saturating_sub(started.elapsed())
         } else {
             retry.min(interval)
@@ -185,7 +189,11 @@ async fn tend(cx: &Moves, store: &Store, id: String) -> String {
 /// would go to the trash at once.
 fn awaits_old_node(state: &State, id: &str) -> bool {
     Set::find(state, id).is_some_and(|set| {
-        let is_clearing = |node: &NodeId| set.outdated.contains(node) && duty::is_up(state, node);
+        let is_clearing = |node: &NodeId| {
+            set.outdated.contains(node)
+                && duty::is_up(state, node)
+                && !fence::has_flag(state, node, DISK_FAULT)
+        };
         set.copy.is_none() && set.next.is_none() && set.preferred.as_ref().is_some_and(is_clearing)
     })
 }
