@@ -6,6 +6,7 @@ use super::apps::{APPS, SERVICES, app_of};
 use super::departures::Departure;
 use super::model::Trace;
 use super::perform::{Failure, Outcome};
+use super::projects::Change;
 use super::sequence::Action;
 use super::world::{World, items, text};
 use super::writers::Writers;
@@ -176,14 +177,20 @@ pub(super) struct Files {
     marked: BTreeSet<&'static str>,
     /// Those whose marked container was removed.
     removed: BTreeSet<&'static str>,
+    /// The apps whose stored text may differ from their directory's, which `up` deploys.
+    edited: BTreeSet<&'static str>,
 }
 
 impl Files {
     /// A container's files last exactly until it is replaced.
     pub(super) fn check(&mut self, trace: &Trace, writers: &Writers) {
         for (action, outcome) in trace.outcomes.iter().filter(|it| it.1 != Err(Failure::Skipped)) {
+            if let Action::Project(Change::SaveText, app) = *action {
+                self.edited.insert(app);
+            }
             self.marked.retain(|service| match *action {
                 Action::Compose(verb, it) => it != *service || verb.keeps_files(),
+                Action::Up(app) if self.edited.contains(app) => app != app_of(service),
                 Action::Up(_) if !trace.had_fault && trace.outcomes.len() == 1 => true,
                 Action::Rebuild | Action::Depart(_, Departure::Drain) => false,
                 _ => action.app() != Some(app_of(service)),

@@ -112,7 +112,8 @@ fn compose(world: &World, model: &Model, app: App, command: &str) -> Outcome {
         }
         if is_automatic || model.standbys.contains(&app) {
             content["x-stead-standby"] = true.into();
-            content["x-stead-standby-interval"] = "1s".into();
+            content["x-stead-standby-interval"] =
+                super::setting("COPY_INTERVAL").unwrap_or_else(|| "1s".to_owned()).into();
         }
         if model.sleepers.contains(&app) {
             sleep::enable(&mut content);

@@ -207,6 +207,10 @@ client {{
             let state = ["Name", "NodeName", "DesiredStatus", "ClientStatus"];
             lines.push(format!("{}: {events:?}", state.map(|it| text(&alloc[it])).join(" ")));
         }
+        for app in super::apps::APPS {
+            let (Ok(history) | Err(history)) = self.cli(0, &format!("job history -p {app}"));
+            lines.extend(history.lines().take(LOG_LINES).map(|line| format!("{app}: {line}")));
+        }
         lines.join("\n")
     }
 }
