@@ -14,6 +14,7 @@ use stead_model::project::is_one_off;
 use stead_model::{Job, JobKey, VariableKey, job_meta};
 use stead_sys::error::ErrorKind;
 
+use crate::fingerprint::matches;
 use crate::problem::Rejection;
 use crate::session::{Session, is_valid_name};
 use crate::variables::{self, Managed};
@@ -38,7 +39,7 @@ pub(crate) async fn catch_up(store: &Store, key: &JobKey, index: u64) -> NodeApi
         // Any other text is the original, and stays. A notice reports the difference.
         let is_copy =
             |it: Definition| matches!(it.source, Source::Directory { .. }) || is_reconstructed(&it);
-        if entry.job == record.fingerprint() || !is_copy(record.definition(entry)?) {
+        if matches(&entry.job, &record.fingerprint()) || !is_copy(record.definition(entry)?) {
             return Ok(());
         }
     }

@@ -6,6 +6,7 @@ use stead_compose::deploy::{Change, Plan};
 use stead_compose::record::{Address, Definition, Effect, Line, Preview, Problem, Subject};
 use stead_model::host_volume::HostVolume;
 
+use crate::fingerprint::matches;
 use crate::problem::{located, of_admission, plain};
 use crate::{Record, volumes};
 
@@ -106,7 +107,7 @@ pub(crate) fn add_state(preview: &mut Preview, record: &Record, plan: &Plan) {
     if job.as_ref().is_none_or(|job| job.stop) {
         preview.warnings.push(plain("the project is stopped, and this change starts it"));
     }
-    if job.is_some() && record.fingerprint() != entry.job {
+    if job.is_some() && !matches(&entry.job, &record.fingerprint()) {
         preview.warnings.push(plain(
             "the project's job was edited directly, and this change discards that edit; hint: to \
              keep it, make the same change in the Compose file",

@@ -7,14 +7,25 @@
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use stead_compose::deploy::RECREATED_META;
-use stead_model::Job;
 pub(crate) use stead_model::job_meta::FROM_META as WRITTEN_IMAGE_META;
-use stead_model::job_meta::PAUSED_META;
+use stead_model::job_meta::{
+    AFTER_META, HOLD_RISKS_META, ISOLATION_META, PAUSED_META, USER_NAMESPACE_META,
+};
 use stead_model::project::HOST_PATHS_META;
 use stead_model::startup::{SKIPPED_META, START_META};
+use stead_model::{Job, standby};
 
-/// Returns a hash of the job's groups. A stop, a start, scaling, an image update and a move do not
-/// change it.
+/// The job's keys that a Compose file sets, apart from those of standby copies.
+const SETTINGS: [&str; 4] = [USER_NAMESPACE_META, ISOLATION_META, HOLD_RISKS_META, AFTER_META];
+
+/// Returns whether a `stored` fingerprint is that of the job with the `current` one. Those of 0.3.0
+/// lack the hash of the settings.
+pub(crate) fn matches(stored: &str, current: &str) -> bool {
+    current.starts_with(stored) && stored.is_empty() == current.is_empty()
+}
+
+/// Returns a hash of the job's groups, followed by one of its settings. A stop, a start, scaling, an
+/// image update and a move do not change it.
 pub(crate) fn fingerprint(job: &Job) -> String {
     let mut groups = job.task_groups.clone();
     for group in &mut groups {
@@ -32,7 +43,11 @@ pub(crate) fn fingerprint(job: &Job) -> String {
     let mut value = json!(groups);
     prune(&mut value);
     value.sort_all_objects();
-    format!("{:x}", Sha256::digest(value.to_string()))
+    let keys = SETTINGS.into_iter().chain(standby::ALL_KEYS.map(|it| it.0));
+    let settings: Vec<_> = keys.filter_map(|key| job.meta.get_key_value(key)).collect();
+    let [groups, settings] =
+        [value, json!(settings)].map(|it| format!("{:x}", Sha256::digest(it.to_string())));
+    format!("{groups}{settings:.8}")
 }
 
 /// Removes the fields with a zero value, so that a field of a later release changes no hash.
@@ -59,6 +74,18 @@ fn prune(value: &mut Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_setting_is_part_of_a_version_unless_an_older_release_stored_it() {
+        let [on, off] = ["auto", "off"].map(|it| {
+            fingerprint(&Job {
+                meta: [(USER_NAMESPACE_META.to_owned(), it.to_owned())].into(),
+                ..Job::default()
+            })
+        });
+        assert!(matches(&on, &on) && !matches(&on, &off));
+        assert!(matches(&on[..64], &off) && !matches("", &off) && !matches(&on, ""));
+    }
 
     #[test]
     fn counts_pins_and_start_requests_are_not_part_of_a_version() {

@@ -21,7 +21,7 @@ use stead_server::lease::Lease;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 
-use crate::fingerprint::fingerprint;
+use crate::fingerprint::{fingerprint, matches};
 use crate::store::Pending;
 use crate::variables::{self, Managed};
 use crate::{Entry, Projects, Record, delete, edit};
@@ -40,7 +40,7 @@ pub(crate) async fn settle(store: &Store, key: &JobKey) -> NodeApiResult<Record>
     Box::pin(delete::follow_namespace(&mut record)).await?;
     match (record.current().map(|entry| entry.job.clone()), record.job()) {
         (None, _) => delete::expire(&mut record).await?,
-        (Some(recorded), Some(job)) if recorded != fingerprint(&job) => {
+        (Some(recorded), Some(job)) if !matches(&recorded, &fingerprint(&job)) => {
             Box::pin(follow(&mut record, &job)).await?;
         }
         _ => {}
@@ -69,7 +69,7 @@ pub(crate) async fn resolve(record: &mut Record) -> NodeApiResult<bool> {
     // This write follows any registration that is still in the log.
     record.store.0.await_commands().await;
     record.save().await?;
-    let is_registered = record.job().is_some() && record.fingerprint() != pending.job;
+    let is_registered = record.job().is_some() && !matches(&pending.job, &record.fingerprint());
     match pending.entry.filter(|_| is_registered) {
         Some(entry) => record.commit(entry).await.map(|_| true),
         None => undo(record).await.map(|()| false),
@@ -93,7 +93,7 @@ pub(crate) async fn undo(record: &mut Record) -> NodeApiResult<()> {
 /// Returns the newest version that `job` runs, as a new version.
 fn version_of(record: &Record, job: &Job, author: &str) -> Option<Entry> {
     let wanted = fingerprint(job);
-    let entry = record.head.entries.iter().rfind(|entry| entry.job == wanted)?;
+    let entry = record.head.entries.iter().rfind(|entry| matches(&entry.job, &wanted))?;
     Some(entry.again(author, &format!("Revert to version {} with the job", entry.version.number)))
 }
 

@@ -14,6 +14,7 @@ use stead_state::RowTable;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::cpu_bound;
 
+use crate::fingerprint::matches;
 use crate::session::Session;
 use crate::{Entry, Record, edit, follow, store, variables};
 
@@ -120,7 +121,7 @@ fn notices(record: &Record) -> NodeApiResult<Vec<String>> {
                     in images, ports or paths are now part of its text.";
         found.push(text.to_owned());
     }
-    if record.fingerprint() != entry.job {
+    if !matches(&entry.job, &record.fingerprint()) {
         let text = "The job was edited directly, so it differs from the Compose file. The next \
                     save of the project discards that edit.";
         found.push(text.to_owned());

@@ -17,7 +17,7 @@ use stead_model::{Job, JobKey};
 use stead_plan::access;
 use stead_sys::error::ErrorKind;
 
-use crate::fingerprint::fingerprint;
+use crate::fingerprint::{fingerprint, matches};
 
 use crate::{Projects, Record, adopt, plan};
 
@@ -41,7 +41,11 @@ impl Saved {
         let (definition, found) =
             Record::decode(&job.key(), variables, &wanted).ok().flatten().unzip();
         let note = format!("Restored from backup {backup_id}");
-        Some(Self { definition, describes_job: found == Some(wanted), note })
+        Some(Self {
+            definition,
+            describes_job: found.is_some_and(|it| matches(&it, &wanted)),
+            note,
+        })
     }
 
     /// Stores the definition below `prefix`. The job must have been restored.
@@ -77,21 +81,23 @@ pub async fn commit(
     let Some(restored) = store.get::<String>(&marker)? else { return Ok(()) };
     let _guard = projects.lock(key).await;
     let mut record = Record::read(store, key)?;
-    if restored == record.fingerprint() {
+    if matches(&restored, &record.fingerprint()) {
+        let restored = record.fingerprint();
         record.head.keeps_access = true;
         let text: String = store.list::<String>(&format!("{prefix}text/"))?.into_values().collect();
         let damaged = |_| fail(ErrorKind::Internal, format!("the record `{prefix}` is damaged"));
         let (saved, number, _): (Saved, u64, IgnoredAny) =
             serde_json::from_str(&text).map_err(damaged)?;
-        let is_added =
-            record.current().is_some_and(|it| it.version.number > number && it.job == restored);
+        let is_added = record
+            .current()
+            .is_some_and(|it| it.version.number > number && matches(&it.job, &restored));
         if let Some(definition) = saved.definition.as_ref().filter(|_| !is_added) {
             record
                 .append_as(definition, "stead", &saved.note, &format!("restore of {number}"))
                 .await?;
         }
-        let is_current =
-            saved.definition.is_none() && record.current().is_some_and(|it| it.job == restored);
+        let is_current = saved.definition.is_none()
+            && record.current().is_some_and(|it| matches(&it.job, &restored));
         if !(saved.describes_job || is_current) {
             adopt::append(&mut record).await?;
         }

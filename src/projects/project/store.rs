@@ -23,7 +23,7 @@ use stead_model::{Job, JobKey, VariableKey};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
 
-use crate::fingerprint::fingerprint;
+use crate::fingerprint::{fingerprint, matches};
 use crate::variables::{self, Managed};
 
 const DELETED: &str = "deleted";
@@ -145,7 +145,7 @@ impl Head {
         let number = last.map_or(0, |last| last.version.number);
         let is_same = |it: &Entry| {
             let has_same_images = entry.images.is_none() || it.images == entry.images;
-            it.job == entry.job
+            matches(&it.job, &entry.job)
                 && it.blobs() == entry.blobs()
                 && if entry.step.is_empty() { has_same_images } else { it.step == entry.step }
         };
@@ -228,7 +228,8 @@ impl Record {
             return Ok(None);
         }
         let head: Head = join(variables, &path(RECORD_HEAD))?;
-        let entry = head.entries.iter().rfind(|it| it.job == job).or_else(|| head.entries.last());
+        let entry =
+            head.entries.iter().rfind(|it| matches(&it.job, job)).or_else(|| head.entries.last());
         let Some(entry) = entry else { return Ok(None) };
         let files = join(variables, &path(&entry.files.id))?;
         let rest = join(variables, &path(&entry.rest.id))?;
@@ -439,7 +440,7 @@ mod tests {
             let mut head = Head::default();
             for number in 1..=100_u64 {
                 let blob = || Blob { id: format!("{number:016x}"), bytes };
-                let (version, job) = (unnumbered(&long, &long), "f".repeat(64));
+                let (version, job) = (unnumbered(&long, &long), "f".repeat(72));
                 let entry = Entry {
                     version,
                     job,
