@@ -183,6 +183,8 @@ fn known_removals_of_containers_keep_every_record() {
         &[Move("notes"), Up("notes"), Compose(DownWithVolumes, "library"), Up("photos")],
         // No container could show that the image is bad.
         &[Compose(Down, "db"), Backup, BadUpdate("db"), Up("shop")],
+        // The first host still has the container from before the move.
+        &[Move("shop"), Compose(Down, "db"), Move("shop"), Up("shop")],
     ];
     let mut steps: Vec<Step> = actions.concat().into_iter().map(Step::of).collect();
     // The update waits for the backup, and has no lease yet.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use stead_backup::pins;
 use stead_feature::{Context, Store, fail};
 use stead_http::node_api::NodeApiResult;
+use stead_model::job_meta::RECREATED_META;
 use stead_model::volume_use::VolumeUse;
 use stead_model::{Allocation, ClientStatus, Index, Job, JobKey, JobStatus, JobType, project};
 use stead_operation::feature::jobs::{Groups, edit};
@@ -132,8 +133,15 @@ pub(crate) async fn rewrite(
             pins::apply(job, &images);
             let Some(new) = constraints::rewrite(job, substitutions) else { return };
             *job = new;
+            // The destination may still have the containers from the project's last stay there.
+            let is_project = project::is_project(job);
+            for group in job.task_groups.iter_mut().filter(|_| is_project) {
+                group
+                    .meta
+                    .insert(RECREATED_META.to_owned(), stead_sys::clock::unix_nanos().to_string());
+            }
             // The text of a project was generated, and has the node's ID only in the constraint.
-            submission.take_if(|_| !project::is_project(job));
+            submission.take_if(|_| !is_project);
             if let Some(file) = submission {
                 file.source = file.source.replace(journal.source.as_str(), journal.target.as_str());
             }
