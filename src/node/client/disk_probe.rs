@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use futures::FutureExt as _;
+use futures::FutureExt;
 use stead_model::fencing::{ALL, DISK_FAULT, DISK_FAULT_ALLOCS};
 use stead_sys::clock::uptime;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -23,7 +23,7 @@ use crate::volume::writers;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Applies while only an alert depends on the result.
 const IDLE_INTERVAL: Duration = Duration::from_mins(1);
-/// Exceeds the 30 s after which the kernel resets a SATA or NVMe disk, which may then recover.
+/// Exceeds the 30 s after which the kernel resets a disk, which may then recover.
 const HANG_TIME: Duration = Duration::from_secs(40);
 
 /// The probes of a node by directory. Never held across I/O.
@@ -44,7 +44,7 @@ pub(crate) struct Probe {
 impl Probe {
     fn advance(&mut self, dir: &Path, own: &Path, interval: Duration) {
         let now = uptime();
-        if let Some(result) = self.running.as_mut().and_then(|it| it.now_or_never()) {
+        if let Some(result) = self.running.as_mut().and_then(FutureExt::now_or_never) {
             self.running = None;
             self.record(&result.unwrap_or_else(|error| Err(error.into())));
         }

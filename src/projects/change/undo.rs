@@ -163,6 +163,23 @@ async fn backup_of(session: &Session, target: &Event, points: &[Point]) -> NodeA
         .await
         .into_iter()
         .find(|it| !it.has_failed && lifetime.contains(&it.time));
+    let (store, key) = (&session.store, &session.key);
+    let here = store.0.state().job(key).map(|job| data::nodes(store, job)).unwrap_or_default();
+    let mut taken_on = points
+        .iter()
+        .flat_map(|it| it.volumes.keys())
+        .filter_map(|id| crate::node(store, &id.clone().into()).ok());
+    // A failover takes no snapshots along.
+    if let Some(old) =
+        taken_on.find(|it| found.is_none() && !here.is_empty() && !here.contains(&it.id))
+    {
+        let text = format!("the snapshot of version {} was taken on {}", target.target(), old.name);
+        return Err(Error::conflict(text)
+            .hint(
+                "if `stead trash list` shows it, return the app there with `stead job move` first",
+            )
+            .into());
+    }
     let text =
         format!("neither the trash nor a backup has the data of version {}", target.target());
     Ok(found.ok_or_else(|| {

@@ -335,6 +335,22 @@ fn a_stopped_database_is_no_lost_node_and_a_manual_partner_departs_with_it() {
 }
 
 #[test]
+fn a_drain_lets_a_change_get_its_verdict_and_undo_names_the_node_of_the_snapshot() {
+    let Some(lab) = Nodes::start(STEAD, 2, NO_MESH) else { return };
+    let (server, source) = (lab.server(), lab.name(1));
+    up(&lab, "db", "x-stead-standby: true\nx-stead-failover: auto", "back", &["-node", &source]);
+    await_status(&lab, "current");
+    let text = fs::read_to_string(server.dir().join("db.yaml")).unwrap();
+    server.ok(&["compose", "up", "-d", "-f", &server.job("db.yaml", &text.replace("999", "998"))]);
+    lab.nodes[1].ok(&["node", "drain", "-self", "-enable", "-yes"]);
+    assert_eq!(node_of(&lab, "db"), 0);
+    assert_eq!(server.api("/v1/changes?job=db")[0]["Status"], "applied");
+    server.watch("/v1/operations", "the failover has ended", |it| (*it == json!([])).then_some(()));
+    let error = fails(&lab, 1, &["undo", "-yes", "db"]);
+    assert!(error.contains(&format!("was taken on {source}")), "{error}");
+}
+
+#[test]
 fn a_copy_that_its_node_has_lost_has_no_age() {
     let Some(mut lab) = start(2, 1) else { return };
     lab.nodes[1].kill();

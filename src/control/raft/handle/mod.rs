@@ -151,7 +151,7 @@ impl RaftHandle {
         let timers = &self.inner.handler.timers;
         // An older follower adopts no longer lease.
         let timeout = Duration::from_millis(
-            timers.timing.election_min_ms.min(crate::Timing::default().election_min_ms),
+            timers.timing.election_min_ms.min(Timing::default().election_min_ms),
         );
         self.inner.leadership.borrow().is_leader() && self.last_contact() < timeout
     }

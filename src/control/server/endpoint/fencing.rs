@@ -14,8 +14,8 @@ use crate::Server;
 impl Server {
     /// Names the jobs that a failover takes from a node with their data. A drain leaves them alone,
     /// and waits for them until its deadline.
-    pub fn expect_handovers(&self, jobs: BTreeSet<(NodeId, JobKey)>) {
-        if self.loops().is_some_and(|it| it.flags.handovers.send_replace(jobs.clone()) != jobs) {
+    pub fn expect_handovers(&self, jobs: &BTreeSet<(NodeId, JobKey)>) {
+        if self.loops().is_some_and(|it| it.flags.handovers.send_replace(jobs.clone()) != *jobs) {
             self.wake_drainer();
         }
     }

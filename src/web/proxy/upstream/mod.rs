@@ -110,18 +110,14 @@ pub(crate) async fn forward(
     let is_grpc = headers::is_grpc(&request);
     let is_upgrade = request.headers().contains_key(UPGRADE);
     let pinned = route.service.sticky_cookie.as_ref().and_then(|it| cookie(request.headers(), it));
-    while attempts.tried.len() < MAX_INSTANCES
-        || attempts.await_move(&worker.view(), &route.name).await
-    {
+    loop {
         // An instance that has left the table gets no new request, however long this one waited.
         let view = worker.view();
-        let current = if Rc::ptr_eq(&view, first_view) {
-            Some(route)
-        } else {
-            view.router.route(&route.name)
-        };
+        let is_unchanged = Rc::ptr_eq(&view, first_view);
+        let current = if is_unchanged { Some(route) } else { view.router.route(&route.name) };
         let Some(Route { service, options, .. }) = current else { break };
         let picked = service.pick(&view.router.instances, pinned.as_deref(), &attempts.tried);
+        let picked = picked.filter(|_| attempts.tried.len() < MAX_INSTANCES);
         if picked.is_none() && attempts.await_move(&view, &route.name).await {
             continue;
         }

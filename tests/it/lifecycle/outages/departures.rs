@@ -164,3 +164,24 @@ fn after_a_shrink_the_only_voter_keeps_its_job_without_an_agent() {
         assert_eq!(items(&cluster.get(copy.source, "failovers").unwrap()).count(), 0);
     });
 }
+
+#[test]
+fn the_last_node_of_a_shutdown_is_waited_for() {
+    with_site(Setup::PLAIN, |site| {
+        let (cluster, copy) = (site.cluster, site.settle().0);
+        let [first, second] = others(copy.source);
+        for host in [first, second, copy.source] {
+            cluster.stop_agent(host);
+        }
+        for host in [first, second] {
+            cluster.host(host).start_agent();
+        }
+        throughout(Duration::from_secs(150), || {
+            assert!(!cluster.runs_database(copy.node), "the database runs from an old copy");
+        });
+        assert!(cluster.cli(first, "job standby").unwrap_or_else(|text| text).contains("fenced"));
+        cluster.host(copy.source).start_agent();
+        site.settle();
+        site.assert_no_loss(copy.source);
+    });
+}

@@ -107,7 +107,7 @@ fn a_disk_that_recovers_before_the_promotion_loses_no_write() {
             until(|| {
                 let all = cluster.get(copy.node, "failovers")?;
                 (all[0]["Status"] == status).then_some(()).ok_or_else(|| all.to_string())
-            })
+            });
         };
         await_status("running");
         drop(frozen);

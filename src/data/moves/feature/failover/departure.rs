@@ -28,6 +28,9 @@ use crate::feature::{Moves, conflict, fence};
 const RETRY_TIME: Duration = Duration::from_secs(30);
 /// The same while an operation, a deployment or the pass to a new standby is in progress.
 const BUSY_TIME: Duration = Duration::from_mins(4);
+/// Time for which a stopping agent, and a drain, let a backup or the verdict on a change finish.
+const STOP_PATIENCE: Duration = Duration::from_mins(2);
+const DRAIN_PATIENCE: Duration = Duration::from_mins(30);
 
 /// The handovers of the current departures, by the ID of their set. Never held across an await.
 pub(crate) type Attempts = Mutex<BTreeMap<String, Attempt>>;
@@ -35,6 +38,8 @@ pub(crate) type Attempts = Mutex<BTreeMap<String, Attempt>>;
 #[derive(Debug, Clone)]
 pub(crate) struct Attempt {
     source: NodeId,
+    /// The start of the departure, and of the tries that follow the wait for other work.
+    noticed: Duration,
     started: Duration,
     /// Each failover stops the jobs, so one that was undone is repeated only while they are down.
     is_submitted: bool,
@@ -97,6 +102,7 @@ fn is_busy(state: &State, set: &Set) -> bool {
 pub(super) async fn attempt(cx: &Moves, store: &Store, set: &Set) {
     let new = Attempt {
         source: set.source.clone(),
+        noticed: uptime(),
         started: uptime(),
         is_submitted: false,
         has_failed: false,
@@ -113,6 +119,12 @@ pub(super) async fn attempt(cx: &Moves, store: &Store, set: &Set) {
         && attempt.is_submitted
     {
         (attempt.is_submitted, attempt.started) = (false, uptime());
+    }
+    let patience = if is_stopping { STOP_PATIENCE } else { DRAIN_PATIENCE };
+    let would_overtake = set.jobs.iter().any(|key| cx.backups.engine.would_overtake(store, key));
+    if would_overtake && uptime() < attempt.noticed + patience && !is_down(&state, set) {
+        attempts(cx).insert(set.id.clone(), Attempt { started: uptime(), ..attempt });
+        return;
     }
     let limit = if is_busy(&state, set) { BUSY_TIME } else { RETRY_TIME };
     let result = if attempt.is_submitted {

@@ -26,6 +26,7 @@ pub(super) enum Reach {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts of a stored record")]
 pub(super) struct Entry {
     pub view: Failover,
     pub step: FailoverPhase,

@@ -195,7 +195,7 @@ fn without_copy(
         let Failover { id, from: old, .. } = &entry.view;
         let place = if entry.outdated().is_some() && entry.step != FailoverPhase::Done {
             format!(
-                "is still on {old}; to return to it, purge {from} and run `stead job release-volumes`"
+                "is still on {old}; to use that copy, purge {from} and run `stead job release-volumes`"
             )
         } else {
             format!("may be in the trash of {old}; see `stead trash list`")

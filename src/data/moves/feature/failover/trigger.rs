@@ -35,7 +35,7 @@ pub(super) async fn watch(cx: &Moves, store: &Store) {
     loop {
         let sets = watched(&store.0.state());
         let is_idle = sets.is_empty();
-        store.0.expect_handovers(departure::possible(&sets));
+        store.0.expect_handovers(&departure::possible(&sets));
         for set in sets {
             let (is_lost, state) = (fence::is_lost(cx, store, &set), store.0.state());
             let is_due = departure::is_due(cx, &state, &set);

@@ -21,7 +21,7 @@ use crate::feature::leader::users::may_follow;
 use crate::feature::standby::record::Set;
 
 const PREFIX: &str = "fence/";
-/// Longest wait for a node after all servers were off. Hosts take different times to boot.
+/// Longest wait for a node after the leader's host has booted. Hosts take different times for that.
 const BOOT_WAIT: Duration = Duration::from_mins(2);
 
 /// While it is stored, the node gets no lease for the jobs.
@@ -164,17 +164,27 @@ fn disk_fault<'a>(state: &'a State, set: &Set) -> Option<&'a String> {
     own.iter().any(|it| needs_lease(it) && has_lost_disk(node, &it.id)).then_some(fault)
 }
 
+/// A healthy node that runs none of the fenced jobs has no lease to renew.
+fn holds_lease(state: &State, set: &Set) -> bool {
+    let own = allocs(state, &set.source, &Vec::from_iter(set.jobs.clone()));
+    own.iter().any(|it| needs_lease(it) && it.client_status == ClientStatus::Running)
+}
+
 /// Returns why the jobs of a set are fenced, if they are and no failover has begun.
-pub(crate) fn explain(state: &State, set: &Set) -> Option<String> {
-    let name = &set.source_name;
+pub(crate) fn explain(cx: &Moves, store: &Store, set: &Set) -> Option<String> {
+    let (state, name) = (&*store.0.state(), &set.source_name);
     if set.failover.is_some() || !set.has_leases(state) {
         return None;
     }
     if let Some(fault) = disk_fault(state, set) {
         return Some(format!("the job is fenced on {name}, because {fault}"));
     }
-    let node =
-        state.node(&set.source).filter(|it| is_down(Some(it)) && enforces_leases(Some(it)))?;
+    // A new leader takes longer to mark a node as down.
+    let has_expired = cx.grantor.with(store, |ledger, now| ledger.expiry(&set.source) <= now);
+    let is_silent = has_expired.unwrap_or_default() && holds_lease(state, set);
+    let node = state
+        .node(&set.source)
+        .filter(|it| (is_silent || is_down(Some(it))) && enforces_leases(Some(it)))?;
     Some(if node.attributes.contains_key(LEAVING) {
         let wait = duration::format(wait(state, set));
         format!(
@@ -196,18 +206,12 @@ pub(crate) fn is_lost(cx: &Moves, store: &Store, set: &Set) -> bool {
     let term = store.0.raft().leadership().borrow().term();
     let cold_start = cx.grantor.cold_start.get().filter(|it| Some(it.0) == term);
     let is_overdue = cx.grantor.with(store, |ledger, now| {
-        // Without a cold start in this term, the time counts from the host's boot.
-        let is_booting = now < cold_start.map_or(Duration::ZERO, |it| it.1) + wait.min(BOOT_WAIT);
+        // The last node to stop had no quorum to record its departure.
+        let is_booting = now < cold_start.map_or(wait.min(BOOT_WAIT), |it| it.1 + wait);
         ledger.is_overdue(node, now, has_flag(&state, node, LEAVING).then_some(wait))
             && (!is_booting || ledger.knows(node))
     });
-    // A healthy node that runs none of the jobs has no lease to renew.
-    let is_missed = || {
-        is_down(state.node(node).map(Arc::as_ref))
-            || allocs(&state, node, &jobs)
-                .iter()
-                .any(|it| needs_lease(it) && it.client_status == ClientStatus::Running)
-    };
+    let is_missed = || is_down(state.node(node).map(Arc::as_ref)) || holds_lease(&state, set);
     ((is_overdue.unwrap_or_default() && is_missed()) || disk_fault(&state, set).is_some())
         && (!set.is_unlimited || state.node(node).is_some())
         && set.is_automatic(&state)

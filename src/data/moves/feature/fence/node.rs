@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use stead_client::fence::needs_lease;
 use stead_feature::feed;
-use stead_model::fencing::{LEAVING, UNLIMITED, has_lost_disk, is_broken};
+use stead_model::Node;
+use stead_model::fencing::{DISK_FAULT, LEAVING, UNLIMITED, has_lost_disk, is_broken};
 use stead_operation::fencing::{Grant, LEASE, RENEWAL_INTERVAL};
 use stead_server::Server;
 use stead_sys::clock::boot_time;
@@ -18,13 +19,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The lease of a node whose own server is the only voter.
 const NO_LIMIT: Duration = Duration::from_hours(100 * 365 * 24);
-/// Time for which a stopping agent tries to reach a leader. It covers an election.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time for which a stopping agent tries to reach a leader. It covers an election, and ends before
+/// the alert about a lost quorum.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest delay of a shutdown.
 const HANDOVER_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Has no timer while no allocation needs a lease.
-#[expect(clippy::infinite_loop, reason = "the caller cancels it")]
 pub(crate) async fn keep_leases(cx: Arc<Moves>) {
     let Ok(node) = cx.node() else { return };
     let mut renewed = boot_time();
@@ -33,10 +34,9 @@ pub(crate) async fn keep_leases(cx: Arc<Moves>) {
     let mut is_probing = false;
     loop {
         let allocs = node.enforce_leases().await;
-        is_probing = (is_probing
-            || !allocs.is_empty()
-            || node.node().attributes.contains_key(stead_model::fencing::DISK_FAULT))
-            && node.probe_disks();
+        is_probing =
+            (is_probing || !allocs.is_empty() || node.node().attributes.contains_key(DISK_FAULT))
+                && node.probe_disks();
         let only_voter = cx.server.as_ref().filter(|it| it.is_only_voter());
         let own = node.node();
         let has_disk = |id| only_voter.is_some() || !has_lost_disk(&own, id);
@@ -50,12 +50,7 @@ pub(crate) async fn keep_leases(cx: Arc<Moves>) {
         // The flag is stored before a lease loses its limit, and removed after it has one again.
         node.announce(UNLIMITED, only_voter.is_some() && !allocs.is_empty());
         let is_unlimited = only_voter.is_some_and(|it| has_flag(&it.state(), &own.id, UNLIMITED));
-        if let Some(server) = cx.server.as_ref().filter(|_| is_broken(&own)) {
-            // A failover needs a leader that can write.
-            tokio::time::timeout(REQUEST_TIMEOUT, server.retire(|_| true))
-                .await
-                .unwrap_or_default();
-        }
+        step_down_if_broken(&cx, &own).await;
         let holders: Vec<Holder> = allocs
             .iter()
             .filter(|it| has_disk(&it.id))
@@ -103,6 +98,13 @@ pub(crate) async fn keep_leases(cx: Arc<Moves>) {
             RETRY_INTERVAL
         };
         tokio::time::timeout(pause, node.lease_wanted()).await.unwrap_or_default();
+    }
+}
+
+/// A failover needs a leader that can write.
+async fn step_down_if_broken(cx: &Moves, own: &Node) {
+    if let Some(server) = cx.server.as_ref().filter(|_| is_broken(own)) {
+        tokio::time::timeout(REQUEST_TIMEOUT, server.retire(|_| true)).await.unwrap_or_default();
     }
 }
 

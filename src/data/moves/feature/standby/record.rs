@@ -23,6 +23,7 @@ const MAX_ATTEMPTS: usize = 16;
 
 /// `Server::node_data` reads `source`, `error` and the target of `copy` too.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts of a stored record")]
 pub(crate) struct Set {
     pub id: String,
     /// The job from which the selection starts.

@@ -17,9 +17,9 @@ use super::age::{self, Age};
 use super::duty::{self, Duty};
 use super::record::Set;
 use super::run::until;
-use crate::feature::Moves;
 use crate::feature::journal::Journal;
 use crate::feature::leader::users::needs_command;
+use crate::feature::{Moves, fence};
 
 /// A copy is stale when it is older than two intervals and this time.
 const STALE_MARGIN: Duration = Duration::from_mins(1);
@@ -61,7 +61,8 @@ pub(super) async fn view(cx: &Moves, store: &Store, set: &Set) -> Standby {
     let plan = set.copy.as_ref().map(|copy| &copy.plan).or(set.next.as_ref());
     let mut planned = plan.map(|plan| plan.view.clone()).unwrap_or_default();
     planned.warnings.extend(unfenced(&state, set));
-    let (status, error) = assess(&state, set, age);
+    let fenced = fence::explain(cx, store, set).map(|text| (Standby::SOURCE_LOST, text));
+    let (status, error) = fenced.unwrap_or_else(|| assess(&state, set, age));
     let jobs = set.jobs.iter().filter(|key| key.namespace == set.owner.namespace);
     Standby {
         id: set.id.clone(),
@@ -102,9 +103,6 @@ fn unfenced(state: &State, set: &Set) -> Option<String> {
 
 /// Returns the status, and its cause.
 fn assess(state: &State, set: &Set, age: Option<Age>) -> (&'static str, String) {
-    if let Some(text) = crate::feature::fence::explain(state, set) {
-        return (Standby::SOURCE_LOST, text);
-    }
     let error = match duty::of(state, set) {
         Duty::FailingOver => return (Standby::FAILING_OVER, String::new()),
         Duty::SourceLost => {

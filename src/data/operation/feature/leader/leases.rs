@@ -95,6 +95,15 @@ impl Engine {
         }
     }
 
+    /// Returns whether an urgent operation on the job would spoil a backup, or the verdict on a change.
+    #[doc(hidden)]
+    pub fn would_overtake(&self, store: &Store, key: &stead_model::JobKey) -> bool {
+        let is_judged =
+            self.features().is_ok_and(|it| matches!(it.activity(store, key), Ok(Some(_))));
+        self.turn.try_lock().is_err()
+            || (is_judged && Lease::of_job(&store.0.state(), key).is_none())
+    }
+
     pub(super) async fn acquire_urgently(&self, store: &Store, wanted: Lease) -> NodeApiResult<()> {
         self.admit(&Store(store.0.urgent()), wanted.clone(), urgent_admission).await?;
         if self.turn.try_lock().is_err() {

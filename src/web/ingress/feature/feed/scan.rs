@@ -29,8 +29,8 @@ use super::blocks::Blocks;
 use super::{Feed, HostPort, JobPort, LanLink, Placement, Query};
 use crate::feature::protection;
 
-/// The kind of a move's lease.
-const MOVE_KIND: &str = "move";
+/// The kinds of the leases that take a job to another node.
+const MOVE_KINDS: [&str; 2] = ["move", "failover"];
 
 /// Returns whether tags define a route, or may once their variables are interpolated.
 pub(crate) fn may_route(tags: &[String], traefik: bool) -> bool {
@@ -69,7 +69,9 @@ pub(crate) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Optio
     feed.ports = job_ports(state, &query.ports, node);
     feed.guards = query.guards.clone().unwrap_or_default();
     feed.nodes = node_addresses(state);
-    let moves = Lease::all(state).into_iter().filter(|it| it.kind == MOVE_KIND && !it.is_stuck);
+    let moves = Lease::all(state)
+        .into_iter()
+        .filter(|it| MOVE_KINDS.contains(&it.kind.as_str()) && !it.is_stuck);
     feed.moving_jobs = moves.flat_map(|lease| lease.jobs).collect();
     Some(feed)
 }
