@@ -29,3 +29,4 @@ pub use self::feature::Changes;
 use self::feature::node;
 pub use self::propose::{Part, Proposal, Step, Steps};
 pub use self::run::{pause, resume};
+pub use self::verdict::is_held;

@@ -152,7 +152,15 @@ impl Run<'_> {
         }
         let state = store.0.state();
         let index = |job: &Job| state.job(&job.key()).map_or(0, |it| it.job_modify_index);
+        // An update starts no service that was stopped while it waited for its lease.
+        let is_update = self.proposal.origin == Origin::Update && self.proposal.points.is_empty();
+        let is_held = self.proposal.parts.iter().zip(&self.journal.scopes).any(|(part, scope)| {
+            let mut renewed =
+                part.after.images.iter().filter(|it| scope.renewed.contains(&it.group));
+            renewed.any(|it| verdict::is_held(store, &part.after.job, &it.group, &it.task))
+        });
         let is_unchanged = self.proposal.parts.iter().all(|it| index(&it.after.job) == it.index)
+            && !(is_update && is_held)
             && (self.journal.phase == Phase::Pull
                 || !verdict::is_superseded(&state, &self.journal));
         if is_unchanged && self.journal.phase != Phase::Pull {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
-use stead_model::{ClientStatus, DeploymentStatus, Nanos, container};
+use stead_model::{ClientStatus, DeploymentStatus, Job, Nanos, container, sleep};
 use stead_operation::Lease;
 use stead_operation::feature::jobs::{Groups, topics};
 use stead_state::State;
@@ -45,6 +45,15 @@ pub(crate) fn is_superseded(state: &State, journal: &Journal) -> bool {
         (scope.deployed.is_some() && (is_held || !(is_own || is_reverted(state, scope))))
             || Lease::of_job(state, &key).is_some_and(|it| it.id != journal.progress.id)
     })
+}
+
+/// Whether the operator holds every container of a task, so that no new image could be verified.
+pub fn is_held(store: &Store, job: &Job, group: &str, task: &str) -> bool {
+    let (state, key) = (store.0.state(), job.key());
+    let own = state.allocs_by_job_non_terminal(&key).filter(|it| it.task_group == group);
+    let tasks: Vec<_> = own.filter_map(|alloc| alloc.task_states.get(task)).collect();
+    !tasks.is_empty()
+        && tasks.iter().all(|task| !task.paused.is_empty() && !sleep::is_task_sleeping(task))
 }
 
 /// Waits for the verdict on the new version, or until it is superseded.

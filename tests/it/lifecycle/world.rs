@@ -47,11 +47,11 @@ pub(super) fn until<T>(mut check: impl FnMut() -> Result<T, String>) -> T {
 /// Repeats `check`, which asserts a condition, for `duration`.
 pub(super) fn throughout(duration: Duration, mut check: impl FnMut()) {
     let start = Instant::now();
-    until(|| {
-        let is_over = start.elapsed() > duration;
+    while start.elapsed() <= duration {
         check();
-        is_over.then_some(()).ok_or_else(|| format!("{duration:?} have not passed"))
-    });
+        std::thread::park_timeout(Duration::from_millis(500));
+    }
+    check();
 }
 
 /// Returns the items of a JSON array, or none.

@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use stead_change::journal::{self as change, COPY_PREFIX};
-use stead_change::{Changes, Part, Proposal, Step};
+use stead_change::{Changes, Part, Proposal, Step, is_held};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
-use stead_model::{Job, Nanos, project, sleep};
+use stead_model::{Job, Nanos, project};
 use stead_operation::feature::load;
 use stead_plan::api::{Progress, Status};
 use stead_plan::point::Point;
@@ -74,15 +74,6 @@ pub(crate) fn check_idle(store: &Store) -> NodeApiResult<()> {
 /// Whether a project's service has no container, as after `compose down SERVICE`.
 pub(crate) fn is_withdrawn(job: &Job, group: &str) -> bool {
     project::is_project(job) && job.group(group).is_some_and(|group| group.count == 0)
-}
-
-/// Whether the operator holds every container of a task, so that no new image could be verified.
-pub(crate) fn is_held(store: &Store, job: &Job, group: &str, task: &str) -> bool {
-    let (state, key) = (store.0.state(), job.key());
-    let own = state.allocs_by_job_non_terminal(&key).filter(|it| it.task_group == group);
-    let tasks: Vec<_> = own.filter_map(|alloc| alloc.task_states.get(task)).collect();
-    !tasks.is_empty()
-        && tasks.iter().all(|task| !task.paused.is_empty() && !sleep::is_task_sleeping(task))
 }
 
 /// Fails if a changed task would not run its new image.

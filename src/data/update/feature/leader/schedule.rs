@@ -212,7 +212,7 @@ async fn consider(cx: &Updates, store: &Store, job: &Job, wake: &mut Wake) -> No
     statuses.retain(|it| has_start(it) && !run::is_withdrawn(job, &it.group));
     let held: Vec<_> = statuses
         .iter()
-        .filter(|it| run::is_held(store, job, &it.group, &it.task))
+        .filter(|it| stead_change::is_held(store, job, &it.group, &it.task))
         .cloned()
         .collect();
     statuses.retain(|own| !held.iter().any(|it| it == own || are_companions(it, own)));
