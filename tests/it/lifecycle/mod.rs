@@ -311,7 +311,7 @@ fn known_operations_on_sleeping_apps_keep_every_record() {
 
 #[test]
 fn known_toggles_of_user_namespaces_keep_every_record() {
-    use containers::Verb::{Run, Stop};
+    use containers::Verb::{Recreate, Run, Stop};
     use projects::Change::{Revert, ToggleNamespace};
     use sequence::Action::{
         Backup, BadUpdate, Compose, Kill, Move, Project, Reboot, Rebuild, Restore,
@@ -321,6 +321,7 @@ fn known_toggles_of_user_namespaces_keep_every_record() {
         &[notes, photos, shop, Backup, notes, Compose(Run, "editor"), Restore("notes", 0)][..],
         &[notes, BadUpdate("editor"), Move("notes"), notes, Project(Revert, "notes")],
         &[Compose(Stop, "db"), shop, Reboot(0), Restore("photos", 0)],
+        &[Compose(Recreate, "cache"), photos],
     ];
     let mut steps: Vec<Step> = actions.concat().into_iter().map(Step::of).collect();
     steps.extend([Step(vec![(photos, 0), (Kill(0), 600)]), Step(vec![(Backup, 0), (notes, 300)])]);

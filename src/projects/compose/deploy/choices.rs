@@ -5,6 +5,8 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use stead_model::Job;
+
 use super::{Error, Request, groups};
 use crate::Project;
 
@@ -58,8 +60,16 @@ impl Choices {
     }
 
     /// Fails unless the request replaces every service, as a change of the top-level `key` does.
-    pub(super) fn require_all(&self, request: &Request, key: &str) -> Result<(), Error> {
-        if !self.no_recreate && request.services.is_empty() {
+    pub(super) fn require_all(
+        &self,
+        request: &Request,
+        old: Option<&Job>,
+        key: &str,
+    ) -> Result<(), Error> {
+        // The record of an `up SERVICE` names every deployed service.
+        let mut tasks = old.iter().flat_map(|job| &job.task_groups).flat_map(|it| &it.tasks);
+        let names_all = tasks.all(|it| request.services.contains(&it.name));
+        if !self.no_recreate && (request.services.is_empty() || names_all) {
             return Ok(());
         }
         let hint = "run `stead compose up` without a service name or `-no-recreate`";

@@ -28,7 +28,7 @@ pub(super) fn resolve<'a>(
         project.to_mut().extensions.insert(KEY.to_owned(), Extension::default());
     }
     if choice(&project) != before {
-        choices.require_all(request, KEY)?;
+        choices.require_all(request, Some(stored), KEY)?;
     }
     Ok(project)
 }

@@ -134,7 +134,7 @@ async fn derive<A: Api>(
         super::literals::hide(&api, project, &options, &stored, changed, &mut conversion).await?;
     conversion.diagnostics.extend(notes);
     if user_namespace::has_changed(project, old) {
-        choices.require_all(request, convert::user_namespace::KEY)?;
+        choices.require_all(request, old, convert::user_namespace::KEY)?;
     }
 
     let mut job = parse(&api, &conversion).await?;
