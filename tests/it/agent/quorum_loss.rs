@@ -68,9 +68,8 @@ fn last_of_three_servers_recovers_alone() {
 
     // The removed servers return, and form a majority of their old membership.
     others.iter_mut().for_each(Agent::spawn);
-    others.iter().for_each(Agent::wait_for_leader);
     for other in &mut *others {
-        // They have a quorum, but are fenced.
+        // They have a quorum, but are fenced, usually before their election.
         let write = ["var", "put", "b", "k=beside"];
         let is_fenced =
             |stderr: &str| stderr.contains("removed by a forced recovery").then_some(());
@@ -212,7 +211,7 @@ fn moved_server_that_lost_its_state_does_not_wait_for_the_old_host() {
     let shrink = ["operator", "shrink", "-to", "1", "-keep", new.name()];
     eventually("the new server is the voter", || old.cli(&shrink).status.success().then_some(()));
     old.kill();
-    let remove = ["operator", "raft", "remove-peer", "-peer-address", "10.88.0.1:4647"];
+    let remove = ["server", "force-leave", "server-1"];
     eventually("the old server is removed", || new.cli(&remove).status.success().then_some(()));
     new.terminate();
     std::fs::remove_dir_all(new.dir().join("data/server")).unwrap();

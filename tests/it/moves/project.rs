@@ -155,7 +155,8 @@ fn a_stopped_project_starts_after_a_planned_and_an_automatic_failover() {
     if !require_root() {
         return;
     }
-    let lab = with_standby(&format!("\nx-stead-failover: auto{PROJECT}"));
+    let lab =
+        with_standby(&format!("\nx-stead-failover: auto\nx-stead-failover-wait: 30s{PROJECT}"));
     lab.sh("server1", "stead project stop site");
     lab.wait_for("server1", "stead job failover -dry-run site");
     lab.sh("server1", "stead job failover -yes site; stead project start site");
