@@ -207,7 +207,7 @@ pub(crate) fn is_lost(cx: &Moves, store: &Store, set: &Set) -> bool {
     let cold_start = cx.grantor.cold_start.get().filter(|it| Some(it.0) == term);
     let is_overdue = cx.grantor.with(store, |ledger, now| {
         // The last node to stop had no quorum to record its departure.
-        let is_booting = now < cold_start.map_or(wait.min(BOOT_WAIT), |it| it.1 + wait);
+        let is_booting = now < cold_start.map_or_else(|| wait.min(BOOT_WAIT), |it| it.1 + wait);
         ledger.is_overdue(node, now, has_flag(&state, node, LEAVING).then_some(wait))
             && (!is_booting || ledger.knows(node))
     });
