@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2016
 # Moves a server under load, with a command that is killed in each phase, and moves it on from that host.
 . "$REPO/tests/remote/lab.sh"
 server server1 1
