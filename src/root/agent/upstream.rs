@@ -21,8 +21,9 @@ use stead_cluster::rpc::watch_endpoint::{
 use stead_model::isolation::RemoteMembers;
 use stead_model::vault::{StoreReply, StoreRequest};
 use stead_model::volume_call::ServerCall;
-use stead_model::{AllocId, Allocation, Index, Node, NodeId, Registration};
+use stead_model::{AllocId, Allocation, Index, Node, NodeId, NodeStatus, Registration};
 use stead_server::{AllocCursor, NodeAllocs, Server, ServerError};
+use stead_state::{State, Table, Topic};
 use stead_sys::error;
 
 /// Calls the server in this process, and forwards writes to the leader when that server is a
@@ -100,8 +101,22 @@ impl Upstream for LocalUpstream {
         let node = node.clone();
         async move {
             let cursor = *self.cursor.lock().unwrap_or_else(PoisonError::into_inner);
+            let was_empty = after > 0 && self.server.state().jobs().next().is_none();
             let NodeAllocs { index, cluster, allocs, seen: cursor, term } =
                 self.server.node_allocs(&node, after, cursor).await;
+            // A restored state can change this node's subnet. An idle node adopts it once the snapshot's
+            // nodes have reported theirs, or are down.
+            let changes = self
+                .server
+                .watch()
+                .wait_for(&[Topic::Table(Table::Nodes), Topic::AllocsOfNode(node.clone())]);
+            let is_early = |state: &State| {
+                state.allocs_by_node(&node).next().is_none()
+                    && state.nodes().any(|it| it.status == NodeStatus::Initializing)
+            };
+            while was_empty && is_early(&self.server.state()) {
+                changes.changed().await;
+            }
             *self.cursor.lock().unwrap_or_else(PoisonError::into_inner) = cursor;
             Ok(DesiredAllocs { index, cluster, allocs, term, epoch: 0 })
         }
