@@ -88,8 +88,11 @@ fn each_node_has_its_own_subnet_across_restarts() {
 fn upgraded_node_keeps_a_shared_subnet_while_its_tasks_run() {
     let Some(lan) = Lan::new(STEAD) else { return };
     let server = lan.server();
-    let _first = lan.client_of(&server);
-    let client = lan.agent("client", &format!("safe_defaults = false\n{}", client_of(&server.ip)));
+    // With safe defaults, the first node would leave the subnet before its first task.
+    let config = format!("safe_defaults = false\n{}", client_of(&server.ip));
+    let [mut first, client] = [(); 2].map(|()| lan.agent("client", &config));
+    first.spawn();
+    server.wait_for_nodes("ready", 1);
     let mut cluster = Cluster { server, client };
     cluster.client.spawn();
     cluster.client.wait_for_log(&[DEFAULT, "overlaps", "safe_defaults"]);
