@@ -384,7 +384,7 @@ impl Run<'_> {
             jobs::await_started(judge.store, plan).await?;
             jobs::await_healthy(judge.cx, judge.store, plan).await
         };
-        // A job that was already broken says nothing about the destination.
+        // A job that was already unhealthy is no reason to fail back.
         let were_all_up = plan
             .instances
             .iter()
