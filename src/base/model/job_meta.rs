@@ -161,7 +161,7 @@ keys! {
     /// The task's `-public` options, separated by spaces.
     PUBLIC_META = "stead_public_ports", public_ports(task);
 
-    /// Set only by the servers: a management token submitted the task's host paths.
+    /// Set only by the servers: the rights that a management token has granted, separated by commas.
     HOST_PATHS_META = "stead_host_paths", host_paths(task);
     /// The external volumes that the group mounts, separated by spaces.
     EXTERNAL_VOLUMES_META = "stead_external_volumes", external_volumes(group);

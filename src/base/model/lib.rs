@@ -48,6 +48,8 @@ pub mod fixed_address;
 pub mod gauge;
 pub mod glob;
 pub mod go_json;
+#[doc(hidden)]
+pub mod grant;
 pub mod group;
 pub mod handover;
 pub mod hash;

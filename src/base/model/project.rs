@@ -117,7 +117,7 @@ pub fn allows_memory_max(job: &Job, group: &TaskGroup) -> bool {
 
 /// Whether the task may mount host paths on a node without `volumes { enabled = true }`.
 pub fn may_mount_host_paths(task: &Task) -> bool {
-    job_meta::host_paths(task).is_set()
+    crate::grant::has(task, crate::grant::HOST_PATHS)
 }
 
 /// Returns the name of the network that a project's groups are in by default.

@@ -9,7 +9,7 @@ use stead_driver::{DriverError, Settings};
 use stead_image::Reference;
 use stead_model::bind_mount::items;
 use stead_model::task_network::{NetworkMode, TaskNetwork};
-use stead_model::{Nanos, Node, Task, docker_socket, duration, glob, host_image};
+use stead_model::{Nanos, Node, Task, docker_socket, duration, glob, grant, host_image, project};
 use stead_template::{called_functions, unavailable_function};
 
 use super::Subject;
@@ -24,6 +24,7 @@ pub(super) fn check(subject: Subject<'_>, warnings: &mut Vec<String>) {
     warnings.extend(errors.map(|error| format!("task {name:?} will not start: {error}")));
     templates(subject, warnings);
     warnings.extend(kill_timeout(subject));
+    warnings.extend(device_rule(subject));
 }
 
 /// Returns the errors that `task` has on every node, however the node is configured.
@@ -69,6 +70,49 @@ fn image(task: &Task) -> Option<String> {
     image.parse::<Reference>().err().map(|error| error.to_string())
 }
 
+/// Returns the settings that apply to `task` on `node`.
+fn settings_on(node: &Node, task: &Task) -> Option<Settings> {
+    let mut settings = Settings::from_attributes(&node.attributes)?;
+    if grant::is_honored_by(node) {
+        return Some(settings.granted(task, &PluginSettings::from_attributes(&node.attributes)));
+    }
+    settings.volumes |= project::may_mount_host_paths(task);
+    Some(settings)
+}
+
+/// Returns the end of a hint about a setting for which a project can get a grant instead.
+fn alternative(subject: Subject<'_>) -> &'static str {
+    let is_old = |node: &Node| {
+        Settings::from_attributes(&node.attributes).is_none_or(|it| !it.safe_defaults)
+    };
+    if !project::is_project(subject.job) || subject.on_all_nodes(is_old) {
+        ""
+    } else if subject.on_all_nodes(|node| !grant::is_honored_by(node)) {
+        "; or upgrade the node, which then needs no setting for an Admin's project"
+    } else {
+        "; a project that root or an Admin deploys needs this only if a setting limits it"
+    }
+}
+
+/// Reports a rule that the nodes leave out, because it could match a disk or a terminal.
+fn device_rule(subject: Subject<'_>) -> Option<String> {
+    const PERIPHERALS: [&str; 6] = ["c 81:", "c 116:", "c 166:", "c 188:", "c 189:", "c 226:"];
+    let rules = items(subject.task.config.as_ref()?, "device_cgroup_rules").iter();
+    let rule = rules
+        .filter_map(Value::as_str)
+        .find(|rule| !PERIPHERALS.iter().any(|start| rule.starts_with(start)))?;
+    let is_denied =
+        |node: &Node| settings_on(node, subject.task).is_some_and(|it| !it.allow_privileged);
+    subject.on_all_nodes(is_denied).then(|| {
+        format!(
+            "task {:?}: the device rule {rule:?} has no effect; hint: use `devices`, or set \
+             `allow_privileged` in the agent's `plugin \"docker\"` block{}",
+            subject.task.name,
+            alternative(subject)
+        )
+    })
+}
+
 fn config(subject: Subject<'_>) -> Vec<String> {
     // Docker's socket needs no permission to mount host paths, and has its own warning.
     let mut config = subject.task.config.clone().unwrap_or_default();
@@ -80,8 +124,7 @@ fn config(subject: Subject<'_>) -> Vec<String> {
     anywhere.extend(resource_error(subject.task));
     let mut anywhere: Vec<String> = anywhere.iter().map(describe).collect();
     let forbidden = |node: &Node| {
-        let mut settings = Settings::from_attributes(&node.attributes)?;
-        settings.volumes |= stead_model::project::may_mount_host_paths(subject.task);
+        let settings = settings_on(node, subject.task)?;
         let plugins = PluginSettings::from_attributes(&node.attributes);
         let mut errors: Vec<String> =
             node_errors(driver, &config, &settings, &plugins).iter().map(describe).collect();
@@ -92,7 +135,9 @@ fn config(subject: Subject<'_>) -> Vec<String> {
         subject.nodes.iter().map(|node| forbidden(node)).collect();
     // The node that forbids the least needs the smallest fix.
     let forbidden = by_node.into_iter().flatten().min_by_key(Vec::len).unwrap_or_default();
-    let reworded = |error: &String| error.replace("on this node", "on the nodes that it may use");
+    let reworded = |error: &String| {
+        error.replace("on this node", "on the nodes that it may use") + alternative(subject)
+    };
     anywhere.extend(forbidden.iter().map(reworded));
     anywhere
 }
@@ -122,7 +167,7 @@ fn host_sysctl(subject: Subject<'_>) -> Option<String> {
     let mut names = items(config, "sysctl").iter().filter_map(Value::as_object).flat_map(Map::keys);
     let name = names.find(|name| is_host && name.starts_with("net."))?;
     let is_denied = |node: &Node| {
-        let settings = Settings::from_attributes(&node.attributes);
+        let settings = settings_on(node, subject.task);
         settings.is_some_and(|found| found.safe_defaults && !found.allow_privileged)
     };
     subject.on_all_nodes(is_denied).then(|| {

@@ -27,9 +27,10 @@ pub enum DriverError {
     /// The node's plugin configuration forbids this setting.
     #[error(
         "driver `{driver}`: `{what}` is not allowed on this node; hint: {} `{setting}` in \
-         the agent's `plugin \"{}\"` block",
+         the agent's `plugin \"{}\"` block{}",
         remedy(.setting),
-        plugin_name(.driver, .setting)
+        plugin_name(.driver, .setting),
+        advice(.setting)
     )]
     NotAllowed { driver: &'static str, what: String, setting: &'static str },
     /// The task's user is on the node's denylist.
@@ -104,6 +105,14 @@ fn plugin_name<'a>(driver: &'a str, setting: &str) -> &'a str {
         "exec" | "java" if setting == "allow_privileged" => "docker",
         _ => driver,
     }
+}
+
+/// The end of each hint that names `allow_caps`.
+pub(crate) const CAPS_ADVICE: &str =
+    "; start a new list with \"default\", so that it takes nothing from other jobs";
+
+fn advice(setting: &str) -> &'static str {
+    if setting == "allow_caps" { CAPS_ADVICE } else { "" }
 }
 
 fn remedy(setting: &str) -> &'static str {

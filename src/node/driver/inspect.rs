@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
-use stead_model::Task;
 use stead_model::bind_mount::items;
+use stead_model::{Task, grant};
 
+use super::container::caps;
 use super::plugins::PluginSettings;
-use super::{DriverError, Drivers, Kind, Settings, qemu};
+use super::{Driver, DriverError, Drivers, Kind, Plan, Settings, TaskConfig, qemu};
 
 /// Maximum number of errors reported for one config.
 const MAX_ERRORS: usize = 10;
@@ -116,11 +117,39 @@ impl Drivers {
             .attributes()
             .into_iter()
             .chain(self.shared.plugins.attribute())
+            .chain([(grant::NODE_ATTRIBUTE.to_owned(), "true".to_owned())])
             .collect()
     }
 }
 
+impl Driver {
+    /// Like [`Self::plan`], with the rights that the servers have granted to `task`.
+    #[doc(hidden)]
+    pub fn plan_granted(&self, task: &Task, config: &TaskConfig) -> Result<Plan, DriverError> {
+        self.plan_with(config, &self.shared.settings.clone().granted(task, &self.shared.plugins))
+    }
+}
+
 impl Settings {
+    /// Adds the [grant] of `task`, as far as no explicit setting limits it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn granted(mut self, task: &Task, plugins: &PluginSettings) -> Self {
+        // The servers of 0.1.0 stored the key for any submitter.
+        if !self.safe_defaults {
+            return self;
+        }
+        self.volumes |= grant::has(task, grant::HOST_PATHS);
+        self.allow_privileged |=
+            grant::has(task, grant::PRIVILEGED) && !plugins.docker_denies_privileged;
+        if !caps::is_limit(&self.allow_caps) {
+            let names =
+                grant::rights(task).filter_map(|it| it.strip_prefix(grant::CAPABILITY_PREFIX));
+            self.allow_caps.extend(names.chain([caps::KEEP_DEFAULTS]).map(str::to_owned));
+        }
+        self
+    }
+
     /// Returns settings that allow everything that a node can allow.
     pub fn permissive() -> Self {
         Self {

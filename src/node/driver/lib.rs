@@ -485,8 +485,8 @@ impl Driver {
         context: &TaskContext,
     ) -> Result<(), DriverError> {
         let settings = &self.shared.settings;
-        let found =
-            (!settings.allow_privileged).then(|| container::host_access::find(plan, context));
+        let is_allowed = plan.has(container::plan::ContainerFlag::RawDevices);
+        let found = (!is_allowed).then(|| container::host_access::find(plan, context));
         let Some(what) = found.flatten() else { return Ok(()) };
         let error =
             DriverError::NotAllowed { driver: self.name(), what, setting: "allow_privileged" };

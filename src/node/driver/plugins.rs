@@ -22,6 +22,9 @@ pub struct PluginSettings {
     pub qemu: QemuSettings,
     /// `plugin "containerd-driver"` has `allow_privileged = false`.
     pub containerd_denies_privileged: bool,
+    /// `plugin "docker"` has `allow_privileged = false`, which also limits grants.
+    #[doc(hidden)]
+    pub docker_denies_privileged: bool,
 }
 
 /// Settings of the `java` driver.

@@ -26,6 +26,10 @@ pub(super) fn resolve(s: &mut Lenient<'_>, hidden: &mut Vec<String>) -> PluginSe
     let mut all = PluginSettings::default();
     java(&mut Block { s, hidden, plugin: "java", driver: "java" }, &mut all.java);
     qemu(&mut Block { s, hidden, plugin: "qemu", driver: "qemu" }, &mut all.qemu);
+    let written = ["docker", "container"]
+        .into_iter()
+        .find_map(|name| s.settings.nested(&format!("plugin.{name}.config.allow_privileged")));
+    all.docker_denies_privileged = written.is_some_and(|it| lenient::flag(&it) != Some(true));
     for plugin in [CONTAINERD, "nomad-driver-containerd"] {
         let block = &mut Block { s, hidden, plugin, driver: CONTAINERD };
         block.is_enabled();

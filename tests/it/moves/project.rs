@@ -217,9 +217,9 @@ fn a_standby_is_current_only_while_the_project_would_start_there() {
     // This source must exist, and only the copy brings it.
     let mounts = r#"state:/state", {type: bind, source: /srv/pages, target: /pages, read_only: true, bind: {create_host_path: false}}"#;
     let lab = with_standby(&PROJECT.replace("state:/state\"", mounts));
-    let allow = r#"echo 'plugin "docker" { config { allow_privileged = true } }' >/etc/stead/docker.hcl
+    let deny = r#"echo 'plugin "docker" { config { allow_privileged = false } }' >/etc/stead/docker.hcl
         systemctl restart stead"#;
-    lab.sh("server1", allow);
+    lab.sh("server9", deny);
     lab.sh("server1", "sed -i 's/^    image:/    privileged: true\\n&/' /srv/site/compose.yaml");
     lab.wait_for("server1", "cd /srv/site; stead compose up -detach -yes");
     lab.wait_for("server1", "stead job standby | grep -w blocked");
@@ -230,7 +230,8 @@ fn a_standby_is_current_only_while_the_project_would_start_there() {
         );
     }
     lab.sh("server1", "stead job standby | grep 'server1 *server9'");
-    lab.sh("server9", allow);
+    // The grant moves with the project.
+    lab.sh("server9", "rm /etc/stead/docker.hcl; systemctl restart stead");
     await_standby(&lab);
     lab.sh("server1", "stead job failover -yes site");
 

@@ -13,15 +13,12 @@ use stead_model::acl::rules::{
 use stead_model::acl::{Acl, AclPolicy, Capability, Level, Permission, Rules};
 use stead_model::bind_mount::{bind_mounts, device_paths, items};
 use stead_model::container::hooks::Hooks;
-use stead_model::{Job, Task, TaskGroup, VariableKey, host_image};
+use stead_model::task_network::TaskNetwork;
+use stead_model::{Job, Task, TaskGroup, VariableKey, grant, host_image};
 use stead_server::secrets::implicit_acl;
 use stead_state::State;
 
-/// The capabilities that every container has.
-const DEFAULT_CAPABILITIES: &str = "audit_write chown dac_override fowner fsetid kill mknod \
-    net_bind_service setfcap setgid setpcap setuid sys_chroot";
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
-const HARMLESS_DEVICES: [&str; 3] = ["/dev/dri", "/dev/dri/renderD128", "/dev/net/tun"];
 /// The capabilities that give a task no control of another job.
 const VIEWING: [Capability; 9] = [
     Capability::ListJobs,
@@ -118,7 +115,12 @@ fn of_group(acl: &Acl, group: &TaskGroup) -> Option<&'static str> {
     } else if configs.any(|config| has_host_sysctl(config, has_network)) {
         Some("`sysctl` without a network of its own")
     } else {
-        group.tasks.iter().find_map(of_task)
+        let reads_traffic = |task: &Task| {
+            grant::has(task, grant::RAW_SOCKETS) && group.task_network(task) == TaskNetwork::Host
+        };
+        group.tasks.iter().find_map(of_task).or_else(|| {
+            group.tasks.iter().any(reads_traffic).then_some("raw sockets in the host's network")
+        })
     }
 }
 
@@ -158,14 +160,12 @@ fn of_config(config: &Map<String, Value>) -> Option<&'static str> {
     };
     let is_private =
         |mode: &str| matches!(mode, "" | "private" | "shareable") || mode.starts_with("service:");
-    let is_default = |name: &str| {
-        DEFAULT_CAPABILITIES.split(' ').any(|it| it == name.trim_start_matches("cap_"))
-    };
+    let is_default = |name: &str| grant::extra_capability(name).is_none();
     let has_no_path = bind_mounts(config).iter().all(|mount| {
         !mount.source.starts_with('/')
             || (mount.read_only && TIME_ZONE_FILES.contains(&mount.source))
     });
-    let has_no_device = device_paths(config).all(|path| HARMLESS_DEVICES.contains(&path));
+    let has_no_device = device_paths(config).all(|path| grant::HARMLESS_DEVICES.contains(&path));
     let checks = [
         ("`privileged`", only(&["privileged"], |it| it == "false")),
         (

@@ -6,9 +6,8 @@
 use std::collections::BTreeSet;
 
 use stead_api::admission::MultiError;
-use stead_model::bind_mount::bind_mounts;
 use stead_model::endpoint::{Endpoint, HOST_LINKS_META};
-use stead_model::{Job, JobKey, Task, host_image, named_volume, project};
+use stead_model::{Job, JobKey, grant, host_image, project};
 use stead_server::secrets::implicit_acl;
 use stead_state::State;
 
@@ -89,9 +88,12 @@ pub(crate) fn restrict(
     submitter: Submitter,
     warnings: &mut MultiError,
 ) -> Vec<String> {
-    authorize_host_paths(job, submitter);
+    grant::admit(job, submitter.is_operator && submitter.safe_defaults);
     if submitter.is_operator {
         return Vec::new();
+    }
+    for group in &mut job.task_groups {
+        group.meta.remove(HOST_LINKS_META);
     }
     for warning in subnet_warnings(job) {
         warnings.push(warning);
@@ -130,38 +132,6 @@ fn subnet_warnings(job: &Job) -> BTreeSet<String> {
         }));
     }
     found
-}
-
-/// Lets a project that an operator submits mount the host paths that it names, as under Compose.
-/// An operator can already mount any directory by registering it as a volume. The same goes for the
-/// host's links.
-///
-/// The key is only kept, never added: an operator may resubmit tasks that another user has stored.
-fn authorize_host_paths(job: &mut Job, submitter: Submitter) {
-    let is_trusted = submitter.is_operator && submitter.safe_defaults && project::is_project(job);
-    for group in job.task_groups.iter_mut().filter(|_| !submitter.is_operator) {
-        group.meta.remove(HOST_LINKS_META);
-    }
-    for task in job.task_groups.iter_mut().flat_map(|group| &mut group.tasks) {
-        let is_requested = task.meta.remove(project::HOST_PATHS_META).is_some();
-        if is_requested && is_trusted && names_host_paths(task) {
-            task.meta.insert(project::HOST_PATHS_META.to_owned(), "true".to_owned());
-        }
-    }
-}
-
-/// Whether the task mounts something of the host or joins a service that may, and none of that
-/// depends on interpolation, which other users could influence.
-fn names_host_paths(task: &Task) -> bool {
-    let Some(config) = task.config.as_ref().filter(|_| task.is_container()) else { return false };
-    let modes = || ["pid_mode", "ipc_mode"].into_iter().filter_map(|key| config.get(key));
-    let peers =
-        || modes().filter(|mode| mode.as_str().is_some_and(|it| it.starts_with("service:")));
-    let mut mounts =
-        ["volumes", "mount", "mounts"].into_iter().filter_map(|key| config.get(key)).chain(peers());
-    let has_bind = bind_mounts(config).iter().any(|mount| mount.source.starts_with('/'));
-    (has_bind || peers().next().is_some() || !named_volume::mount_options(task).is_empty())
-        && mounts.all(|mounts| !["${", "%{"].iter().any(|it| mounts.to_string().contains(it)))
 }
 
 fn constrain_host_images(job: &mut Job) {

@@ -167,10 +167,15 @@ impl Needs {
             }
         }
         if !caps.is_empty() {
-            // The list replaces the defaults, and the one that the agent has.
+            // The list replaces the one that the agent has. Without `default`, it limits projects.
             let current = own.iter().filter_map(|node| Settings::from_attributes(&node.attributes));
-            caps.extend(current.flat_map(|found| found.allow_caps).map(|name| capability(&name)));
-            caps.extend(DEFAULT_CAPS.map(capability));
+            let lists: Vec<_> = current.map(|found| found.allow_caps).collect();
+            caps.extend(lists.iter().flatten().map(|name| capability(name)));
+            if lists.is_empty() || lists.iter().any(Vec::is_empty) {
+                caps.insert("default".to_owned());
+            } else {
+                caps.extend(DEFAULT_CAPS.map(capability));
+            }
             let names = caps.iter().map(String::as_str).map(hcl_string);
             blocks.docker.push(format!("allow_caps = {}", list(names)));
         }

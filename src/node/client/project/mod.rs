@@ -98,12 +98,13 @@ impl Projects {
         best.cloned()
     }
 
-    /// Whether a running task of the job of `alloc` may mount paths of the host.
-    pub(crate) fn mounts_host_paths(&self, alloc: &Allocation) -> bool {
+    /// Whether a running task of the job of `alloc` has a grant of access to the host.
+    pub(crate) fn reaches_host(&self, alloc: &Allocation) -> bool {
         let local = self.local.borrow();
         let same = local.values().filter(|it| it.alloc.job_key() == alloc.job_key());
         same.filter_map(|it| Some((it.alloc.group()?, &it.tasks))).any(|(group, progress)| {
-            let mut trusted = group.tasks.iter().filter(|task| project::may_mount_host_paths(task));
+            let mut trusted =
+                group.tasks.iter().filter(|task| stead_model::grant::reaches_host(task));
             trusted.any(|task| progress.get(&task.name).is_some_and(|it| it.is_running()))
         })
     }

@@ -79,9 +79,11 @@ pub(super) fn join_service(
     let owner = TaskRef::find(&running, name)?.group;
     // The servers keep both keys only for a management token.
     let reaches_host = job_meta::host_links(owner).is_set()
-        || owner.tasks.iter().any(project::may_mount_host_paths);
+        || owner.tasks.iter().any(stead_model::grant::reaches_host);
     if reaches_host && !job_meta::host_links(group).is_set() {
-        return Err(failed("it uses the host's links or paths; hint: use a management token"));
+        return Err(failed(
+            "it uses the host's links or paths, or has privileges; hint: use a management token",
+        ));
     }
     let state = client.task_state_dir(running.id.as_str(), name);
     context.join_network(&state).map_err(|error| failed(&error.to_string()))

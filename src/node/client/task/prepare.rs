@@ -591,9 +591,5 @@ fn driver_plan(
     config: &TaskConfig,
 ) -> Result<Plan, DriverError> {
     // The servers of 0.1.0 stored the key for any submitter.
-    if client.safe_defaults && stead_model::project::may_mount_host_paths(task) {
-        driver.plan_with_host_paths(config)
-    } else {
-        driver.plan(config)
-    }
+    if client.safe_defaults { driver.plan_granted(task, config) } else { driver.plan(config) }
 }

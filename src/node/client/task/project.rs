@@ -2,9 +2,9 @@
 
 use serde_json::{Map, Value};
 use stead_driver::{DriverError, Plan};
-use stead_model::job_meta;
 use stead_model::project::{self, COMMAND_KEYS};
 use stead_model::task::secret_references;
+use stead_model::{grant, job_meta};
 
 use super::interpolate::Interpolator;
 use super::prepare::{PrepareError, TaskRef};
@@ -58,7 +58,7 @@ pub(super) fn complete_plan(task_ref: TaskRef<'_>, plan: &mut Plan) {
         && plan.network == stead_driver::NetworkRequirement::Own;
     // A project from 0.2.0 gains no capability.
     if job_meta::isolation(task_ref.job).is_set() {
-        plan.allow_raw_sockets(is_confined);
+        plan.allow_raw_sockets(is_confined || grant::has(task_ref.task, grant::RAW_SOCKETS));
     }
 }
 
@@ -72,7 +72,7 @@ pub(super) fn locate_peers(
         let Some(alloc) = client.projects.running(task_ref.alloc, &peer.task) else { continue };
         // The mounts of every process in the namespace are reachable, also of one that joins later.
         if client.safe_defaults
-            && (alloc.job_id != task_ref.alloc.job_id || client.projects.mounts_host_paths(&alloc))
+            && (alloc.job_id != task_ref.alloc.job_id || client.projects.reaches_host(&alloc))
             && !project::may_mount_host_paths(task_ref.task)
             && !stead_model::host_image::is_open(&client.node.borrow())
         {

@@ -21,6 +21,14 @@ pub const DEFAULT: [&str; 13] = [
     "CAP_SYS_CHROOT",
 ];
 
+/// The entry with which `allow_caps` adds to the defaults and to grants, instead of limiting them.
+pub(crate) const KEEP_DEFAULTS: &str = "default";
+
+/// Whether an `allow_caps` list rules out the capabilities that it does not name.
+pub(crate) fn is_limit(allowed: &[String]) -> bool {
+    !allowed.is_empty() && allowed.iter().all(|name| name != KEEP_DEFAULTS)
+}
+
 /// All Linux capabilities, in numeric order.
 const ALL: [&str; 41] = [
     "CAP_CHOWN",
@@ -99,11 +107,11 @@ pub(super) fn resolve(request: CapabilityRequest<'_>) -> Result<Vec<String>, Dri
     };
     let (add, drop) = (names("cap_add", request.add)?, names("cap_drop", request.drop)?);
     // `allow_caps = [""]` is Nomad's way to allow none.
-    let listed = request.allowed.iter().filter(|name| !name.is_empty());
+    let listed = request.allowed.iter().filter(|name| !name.is_empty() && *name != KEEP_DEFAULTS);
     let allowed = names("allow_caps", &listed.cloned().collect::<Vec<_>>())?;
     let is_allowed = |cap: &str| {
         allowed.iter().any(|name| name == "ALL" || name == cap)
-            || (request.allowed.is_empty() && DEFAULT.contains(&cap))
+            || (!is_limit(request.allowed) && DEFAULT.contains(&cap))
     };
     for cap in &add {
         let requested: &[&str] = if cap == "ALL" { &ALL } else { &[cap.as_str()] };
@@ -191,7 +199,8 @@ mod tests {
         assert_eq!(
             error,
             "driver `docker`: `cap_add CAP_SYS_ADMIN` is not allowed on this node; hint: set \
-             `allow_caps` in the agent's `plugin \"docker\"` block"
+             `allow_caps` in the agent's `plugin \"docker\"` block; start a new list with \
+             \"default\", so that it takes nothing from other jobs"
         );
         assert!(resolved(&["sys_admin"], &[], &["all"]).unwrap().contains(&"CAP_SYS_ADMIN".into()));
         assert!(resolved(&["all"], &[], &["net_admin"]).is_err());

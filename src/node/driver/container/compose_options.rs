@@ -76,7 +76,8 @@ impl ComposeOptions {
             let mut names = list.iter().map(|name| name.trim().to_ascii_lowercase());
             names.any(|name| matches!(name.as_str(), "all" | "net_raw" | "cap_net_raw"))
         };
-        let is_allowed = settings.allow_caps.is_empty() || has_raw(&settings.allow_caps);
+        let is_allowed =
+            !super::caps::is_limit(&settings.allow_caps) || has_raw(&settings.allow_caps);
         Ok(Self {
             is_project: false,
             denies_raw_sockets: !is_allowed || has_raw(&keys.strings("cap_drop")?),

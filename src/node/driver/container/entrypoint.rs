@@ -32,9 +32,10 @@ pub(super) fn check(spec: &Spec, root: Root) -> Result<(), String> {
     }
     Err(format!(
         "`{}` has file capabilities that the task lacks: {}; hint: add them to `cap_add` in the \
-         task, and to `allow_caps` in the agent's `plugin \"docker\"` block",
+         task, and outside an Admin's project to `allow_caps` in `plugin \"docker\"`{}",
         file.display(),
-        missing.join(", ")
+        missing.join(", "),
+        crate::error::CAPS_ADVICE
     ))
 }
 

@@ -30,9 +30,10 @@ pub(super) fn net_raw_hint(code: i32, output: &[u8]) -> Option<String> {
     };
     (code != 0 && output.lines().any(is_evidence)).then(|| {
         "The task's output suggests that it needs the NET_RAW capability, which is off by \
-         default; hint: add `net_raw` to `cap_add` in the task, and to `allow_caps` in the \
-         agent's `plugin \"docker\"` block"
+         default; hint: add `net_raw` to `cap_add` in the task, and outside an Admin's project \
+         to `allow_caps` in `plugin \"docker\"`"
             .to_owned()
+            + crate::error::CAPS_ADVICE
     })
 }
 

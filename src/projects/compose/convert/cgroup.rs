@@ -5,19 +5,10 @@ use super::hcl::{Block, Value};
 use super::values::config_text;
 use crate::project::{Key, Service};
 
-/// Starts of the rules that a node applies without `allow_privileged`.
-const PERIPHERALS: [&str; 6] = ["c 81:", "c 116:", "c 166:", "c 188:", "c 189:", "c 226:"];
-
 pub(super) fn convert(cx: &mut Context<'_>, service: &Service, config: &mut Block) {
     swap(cx, service, config);
     config.push(block_io(service.key("blkio_config")));
     let rules = service.key("device_cgroup_rules").texts();
-    for rule in &rules {
-        if !PERIPHERALS.iter().any(|start| rule.as_str().starts_with(start)) {
-            let message = "this rule applies only if the node sets `allow_privileged = true`";
-            cx.warn(&rule.location, message, "set it in `plugin \"docker\"`, or use `devices`");
-        }
-    }
     config.list("device_cgroup_rules", rules.iter().map(|rule| config_text(rule.as_str())));
 }
 

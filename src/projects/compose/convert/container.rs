@@ -9,23 +9,6 @@ use super::routes::{OPTION_LABELS, is_traefik_label};
 use super::values::{Field, Values, config_text};
 use crate::project::{DeviceRequest, Project, Service, Text};
 
-/// The capabilities that a node allows by default.
-const DEFAULT_CAPABILITIES: [&str; 13] = [
-    "audit_write",
-    "chown",
-    "dac_override",
-    "fowner",
-    "fsetid",
-    "kill",
-    "mknod",
-    "net_bind_service",
-    "setfcap",
-    "setgid",
-    "setpcap",
-    "setuid",
-    "sys_chroot",
-];
-const PRIVILEGED: &str = "allow_privileged = true";
 /// Maximum `count` of a request for GPUs.
 const MAX_GPUS: u32 = 64;
 
@@ -153,28 +136,17 @@ fn connect(
 }
 
 fn privileges(cx: &mut Context<'_>, service: &Service, config: &mut Block) {
-    if service.privileged {
-        cx.need_of_driver(service, PRIVILEGED);
-        config.set("privileged", true);
-    }
+    config.set_some("privileged", service.privileged.then_some(true));
     let name =
         |text: &Text| text.as_str().to_ascii_lowercase().trim_start_matches("cap_").to_owned();
-    let is_extra = |name: &String| !DEFAULT_CAPABILITIES.contains(&name.as_str());
-    if !service.privileged && service.cap_add.iter().map(name).any(|name| is_extra(&name)) {
-        // The setting replaces the default list, so it must serve all services.
-        let all = cx.project.services.iter().flat_map(|one| &one.cap_add).map(name);
-        let all = all.chain(DEFAULT_CAPABILITIES.map(str::to_owned));
-        let all: std::collections::BTreeSet<String> = all.map(|it| format!("{it:?}")).collect();
-        cx.need_of_driver(service, &format!("allow_caps = [{}]", Vec::from_iter(all).join(", ")));
-    }
     config.list("cap_add", service.cap_add.iter().map(name));
     config.list("cap_drop", service.cap_drop.iter().map(name));
     let mut options = Vec::new();
     for text in &service.security_opt {
         let option = text.as_str();
         match option.split_once(['=', ':']).unwrap_or((option, "")) {
-            ("seccomp", "unconfined") => cx.need_of_driver(service, PRIVILEGED),
-            ("no-new-privileges" | "apparmor", _) | ("seccomp", "builtin" | "default") => {}
+            ("no-new-privileges" | "apparmor", _)
+            | ("seccomp", "builtin" | "default" | "unconfined") => {}
             // No SELinux label is applied.
             ("label", "disable") => continue,
             _ => {
@@ -197,9 +169,25 @@ fn peer<'a>(project: &'a Project, mode: &'a str) -> Option<&'a str> {
     })
 }
 
-/// Whether a service shares a namespace of another one, and so reaches its mounts.
-pub(super) fn joins_peer(project: &Project, service: &Service) -> bool {
-    service.pid.iter().chain(&service.ipc).any(|mode| peer(project, mode.as_str()).is_some())
+/// Whether a service may need a [`stead_model::grant`] for more than its host paths. The servers
+/// determine the rights.
+pub(super) fn requests_grant(project: &Project, service: &Service, mode: Mode) -> bool {
+    let is_socket = |mount: &crate::project::Mount| match &mount.kind {
+        crate::project::MountKind::Bind { source, .. } => {
+            stead_model::docker_socket::is_socket_path(source)
+        }
+        _ => false,
+    };
+    service.privileged
+        || mode == Mode::Host
+        || super::isolation::choice(project) == Some(false)
+        || !(service.cap_add.is_empty() && service.devices.is_empty())
+        || service.security_opt.iter().any(|it| it.as_str().ends_with("unconfined"))
+        || [&service.pid, &service.ipc, &service.uts, &service.cgroup].iter().any(|it| it.is_some())
+        || ["device_cgroup_rules", "post_start", "pre_stop"]
+            .iter()
+            .any(|it| service.key(it).is_set())
+        || super::mounts::collect(project, service).iter().any(|(_, mount)| is_socket(mount))
 }
 
 fn namespaces(cx: &mut Context<'_>, service: &Service, config: &mut Block) {
@@ -212,7 +200,6 @@ fn namespaces(cx: &mut Context<'_>, service: &Service, config: &mut Block) {
         match given(text.as_ref()) {
             None | Some("private" | "shareable") => {}
             Some("host") => {
-                cx.need_of_driver(service, PRIVILEGED);
                 config.set(option, "host");
             }
             Some(mode) => {

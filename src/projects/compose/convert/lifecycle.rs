@@ -62,8 +62,6 @@ fn commands(
                 "a `pre_start` hook has the privileges of its service",
                 "use a privileged service of its own, with `depends_on`",
             );
-        } else if command.privileged {
-            cx.need_of_driver(service, "allow_privileged = true");
         }
         commands.push(command);
     }

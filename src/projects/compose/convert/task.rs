@@ -61,7 +61,8 @@ pub(super) fn convert(
     let env = environment(service, &mut values);
     let mut mounts = Mounts::of(cx, service, &mut values);
     let templates = files::convert(cx, service, &mut values, &mut mounts);
-    let reaches_host = mounts.reaches_host || container::joins_peer(cx.project, service);
+    let reaches_host =
+        mounts.reaches_host || container::requests_grant(cx.project, service, ports.mode);
     block.push(container::config(cx, service, owner, ports, &mut values, mounts));
     let lifecycle = super::lifecycle::meta(cx, service, &mut values);
     let maintenance = maintenance::meta(cx, service, &mut values);

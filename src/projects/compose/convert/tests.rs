@@ -238,9 +238,9 @@ volumes:
     assert_eq!(task(&job, "host").restart_policy.attempts, 3);
     assert_eq!(conversion.volumes.len(), 4, "each replica has its anonymous volume");
     assert!(!conversion.text.contains("hunter2"));
-    let settings: String = conversion.settings.keys().cloned().collect();
-    for name in ["net_admin", "docker_api", "volumes {", "allow_privileged"] {
-        assert!(settings.contains(name), "{name}: {settings}");
+    assert!(!conversion.text.contains("allow_caps"), "the list would limit other projects");
+    for name in ["vpn", "host"] {
+        assert!(stead_model::job_meta::host_paths(task(&job, name)).is_set(), "{name}");
     }
 }
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use stead_api_client::v1;
 use stead_model::endpoint::{ENDPOINT_META, Planned};
 use stead_model::reason::{Refusal, WarningKind};
-use stead_model::{Job, job_meta};
+use stead_model::{Job, grant, image_pin, job_meta};
 use stead_view::{JobPlan, WriteResult};
 
 use super::api::{Adapter, Namespace, failed_to, unexpected};
@@ -151,7 +151,7 @@ async fn derive<A: Api>(
         check_writes(&writes)?;
     }
     let (dry_run, diff) = dry_run(&api, &project.name, &job, old).await?;
-    check_warnings(&dry_run, &conversion)?;
+    check_warnings(&dry_run)?;
     routes::check(&api, &dry_run, &project.name, request).await?;
 
     conversion.diagnostics.splice(..0, loaded.diagnostics.clone());
@@ -276,31 +276,34 @@ fn check_writes(writes: &[Write]) -> Result<(), Error> {
 }
 
 /// Fails if the servers would accept the job, but a service could not start.
-fn check_warnings(dry_run: &JobPlan, conversion: &Conversion) -> Result<(), Error> {
+fn check_warnings(dry_run: &JobPlan) -> Result<(), Error> {
     let lines =
         dry_run.warnings.lines().filter(|line| WarningKind::of(line) == WarningKind::PreventsStart);
     let fatal: Vec<&str> = lines.map(|line| line.trim().trim_start_matches("* ")).collect();
     if fatal.is_empty() {
         return Ok(());
     }
-    let mut settings: Vec<&str> = conversion.settings.keys().map(String::as_str).collect();
-    // A management token needs no setting for host paths.
-    settings.retain(|line| !line.contains("volumes {") || dry_run.warnings.contains("volumes {"));
-    let hint = if settings.is_empty() {
-        "nothing was changed".to_owned()
-    } else {
-        format!(
-            "nothing was changed. To allow what the project uses, put these lines into a file in \
-             /etc/stead on its node, and run `systemctl restart stead`:\n  {}",
-            settings.join("\n  ")
-        )
-    };
-    Err(Error::refused(fatal.join("\n"), hint))
+    // Each line has its own hint.
+    Err(Error::refused(fatal.join("\n"), "nothing was changed"))
 }
 
 fn warnings(job: &Job, stored: Option<&Job>, options: &Options) -> Vec<Diagnostic> {
     let warning = |message: String| Diagnostic::warning(&Location::default(), message);
     let mut found = stored.map(|stored| safeguards::warnings(job, stored)).unwrap_or_default();
+    // Later additions are among the risks of their change.
+    let is_new = stored.is_none() && !job.id.contains(stead_model::project::ONE_OFF_INFIX);
+    for (group, task) in image_pin::tasks(job).filter(|_| is_new) {
+        let mut all: Vec<_> = grant::privileges(group, task).into_keys().collect();
+        if group.network_mode() == "host" && grant::needs_raw_sockets(job, group, task) {
+            all.push("Docker's default of NET_RAW in the host's network".to_owned());
+        }
+        if !all.is_empty() {
+            let message = format!("`{}` requests {}", task.name, all.join(", "));
+            found.push(
+                warning(message).with_hint("run only an image that you trust with that access"),
+            );
+        }
+    }
     if options.node.is_none() {
         let message = "the token cannot list nodes, so the project is not tied to one; services on \
                        different nodes do not reach each other by name";
