@@ -12,7 +12,7 @@ use stead_operation::Lease;
 use stead_operation::health::VERDICT_TIME;
 use stead_plan::api::{Plan, Started, Status};
 use stead_plan::point::Point;
-use stead_plan::risk::{self, Caution, Consent, Decision, Origin};
+use stead_plan::risk::{self, Caution, Consent, Decision, Origin, Risk};
 use stead_plan::version::Version;
 use stead_project::{Record, draft};
 use stead_sys::clock;
@@ -117,6 +117,17 @@ impl Proposal {
         self.parts.iter().map(|it| it.after.job.clone()).collect()
     }
 
+    /// Returns the risks of the grants that a commit adds. A push alone never gets those.
+    #[doc(hidden)]
+    pub fn new_grants(&self) -> Vec<Risk> {
+        let parts = self.parts.iter().filter(|_| self.origin == Origin::Commit);
+        let risks = |it: &Part| {
+            let old = it.before.as_ref().map(|it| &it.job);
+            stead_plan::compare::new_grants(old, &it.after.job, self.is_new_source)
+        };
+        parts.flat_map(risks).collect()
+    }
+
     pub(crate) fn is_unattended(&self) -> bool {
         matches!(self.origin, Origin::Commit | Origin::Update)
     }
@@ -171,11 +182,23 @@ impl Changes {
                 return Err(fail(ErrorKind::Conflict, text));
             }
         }
-        let (plan, mut journal) = Box::pin(review::review(self, store, &mut proposal)).await?;
+        let (mut plan, mut journal) = Box::pin(review::review(self, store, &mut proposal)).await?;
+        let grants = proposal.new_grants();
+        // An earlier commit could have turned holding off.
+        let must_hold = (!grants.is_empty()).then_some(true);
+        for grant in grants {
+            match plan.risks.iter_mut().find(|it| it.id() == grant.id()) {
+                Some(known) => known.hint = grant.hint,
+                None => plan.risks.push(grant),
+            }
+        }
         let running = proposal.parts.iter().filter_map(|it| it.before.as_ref());
         let caution = Caution {
             keeps_access: running.clone().any(|it| it.keeps_access),
-            setting: running.filter_map(|it| job_meta::holds_risks(&it.job).value()).max(),
+            setting: running
+                .filter_map(|it| job_meta::holds_risks(&it.job).value())
+                .chain(must_hold)
+                .max(),
             is_new: proposal.is_new_source || record.as_ref().is_some_and(|it| it.holds_risks()),
         };
         let decision = risk::decide(proposal.origin, &plan.risks, &proposal.consent, caution);

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stead_compose::convert::{Domain, PublicPort};
 use stead_compose::deploy::openings;
-use stead_model::Job;
 use stead_model::image_pin::ImageName;
 use stead_model::update_policy::version;
+use stead_model::{Job, grant};
 
 use crate::ports::{self, Reach};
 use crate::risk::{Kind, Origin, Risk};
@@ -108,6 +108,25 @@ pub fn risks(old: &Job, new: &Job, facts: &Facts) -> Vec<Risk> {
         Risk::new(kind, &subject, shown.join("; "), hint(kind, facts.origin))
     };
     found.0.into_iter().map(risk).collect()
+}
+
+/// Returns a risk for each service of an admitted job that uses its [grant] for more than in the
+/// `old` job. A grant of only host paths counts `with_paths`.
+#[doc(hidden)]
+pub fn new_grants(old: Option<&Job>, new: &Job, with_paths: bool) -> Vec<Risk> {
+    let none = Job::default();
+    let old = old.unwrap_or(&none);
+    let risk = |service: Service<'_>| {
+        grant::rights(service.task).find(|it| with_paths || *it != grant::HOST_PATHS)?;
+        let (name, mut gained) = (&service.task.name, rights::gained(old, service));
+        if grant::has(service.task, grant::RAW_SOCKETS) && ports::joins_host(old, service) {
+            gained.push("the capability NET_RAW in the host's network".to_owned());
+        }
+        let message = format!("`{name}` gets {}", gained.join(", "));
+        let hint = "if you trust the image with that access, confirm it as root or an Admin";
+        (!gained.is_empty()).then(|| Risk::new(Kind::NewRights, name, message, hint))
+    };
+    Service::all(new).filter_map(risk).collect()
 }
 
 fn hint(kind: Kind, origin: Origin) -> &'static str {

@@ -46,6 +46,11 @@ fn projects_and_job_files_have_only_the_permissions_of_their_user() {
 }
 
 #[test]
+fn only_an_admin_grants_a_project_its_privileges() {
+    run("grants", &[]);
+}
+
+#[test]
 fn private_repositories_deploy_on_a_webhook_and_by_polling() {
     run("servers", &["gitea"]);
 }

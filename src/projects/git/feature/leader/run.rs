@@ -99,8 +99,17 @@ impl<'a> Run<'a> {
     pub(super) async fn propose(
         &self,
         record: Option<&mut stead_project::Record>,
-        proposal: Proposal,
+        mut proposal: Proposal,
     ) -> NodeApiResult<Started> {
+        if !proposal.new_grants().is_empty() {
+            // The grantor is an Admin, or admission would have removed the grants.
+            if !self.current.request.is_management && !self.current.request.is_grantor {
+                proposal.consent = Consent::Absent;
+            } else if proposal.parts.iter().all(|it| it.before.is_none()) {
+                // An Admin's first deployment is a submission like `compose up`.
+                proposal.consent = Consent::All;
+            }
+        }
         self.save().await?;
         Box::pin(Changes::of(self.git)?.propose(self.store, record, proposal)).await
     }
