@@ -125,6 +125,11 @@ fn user_namespaces_do_not_change_what_a_container_sees() {
 }
 
 #[test]
+fn user_namespaces_are_named_in_the_failures_that_they_cause() {
+    scenario("user-namespaces/hints");
+}
+
+#[test]
 fn user_namespaces_have_one_range_for_each_job() {
     scenario("user-namespaces/ranges");
 }

@@ -20,6 +20,8 @@ cat /proc/self/oom_score_adj
 ulimit -n
 echo reopened >/dev/stdout
 echo reopened >/proc/1/fd/2
+stat -L -c '%n %u:%g %a' /proc/self/fd/[012] /proc/1/fd/[012]
+chmod o+w /dev/stdin /dev/stdout /dev/stderr /proc/1/fd/[012]
 touch /dev/shm/a /dev/mqueue/a /secrets/a /local/a /alloc/a
 stat -c '%n %u:%g %a' . / /.dockerenv /dev /dev/null /dev/shm /dev/shm/a /dev/mqueue/a /secrets /secrets/a /local/a \
   /etc/hosts /etc/resolv.conf /etc/hostname /declared /declared/file /opt/file
@@ -36,6 +38,7 @@ for file in /opt/file /single /etc/hosts /seed/new /cache/new /bind/nested/new; 
 chown 999999:5 /seed/new /bind/nested/new
 rm -r /root && mkdir /root
 su nobody -c id
+chown 33:33 /dev/stdin /dev/stdout /dev/stderr /proc/1/fd/[12] /dev/other /dev/shm /dev/mqueue /dev/ptmx /cache
 stat -c '%n %u:%g %a' /seed /seed/* /cache /cache/* /single /bind/nested/new /run/secrets/token /dev/other
 END
 
@@ -55,6 +58,8 @@ secrets: {token: {environment: TOKEN}}" \
   compose exec -T root sh -e /bind/root.sh
   compose exec -T -u 33:34 root sh -ec 'id; cat /run/secrets/token'
   compose exec -T user stat -L -c '%u:%g %a' /proc/1/fd/0
+  compose exec -d root sh -c 'chmod 666 /dev/stdout && echo && touch /tmp/detached'
+  eventually compose exec -T root test -e /tmp/detached
   compose exec -T peer stat -c '%n %u:%g' /dev/shm/a /proc/1/root/single
   compose cp -a single root:/tmp/copied >&2
   compose restart root >&2
@@ -62,8 +67,8 @@ secrets: {token: {environment: TOKEN}}" \
   compose exec -T root stat -c '%n %u:%g %s' /tmp/copied /opt/file /run/secrets/token
   compose cp root:/seed - | tar --numeric-owner -tv | awk '{ print $2, $6 }' | sort
   stat -c '%n %u:%g' single other/new
-  # Nothing on disk has an ID of the range.
-  [ -z "$(find . "$WORK/data" -xdev \( -name oci -o -name secrets \) -prune -o -uid +1048575 -print)" ]
+  # Nothing on disk has an ID of the range, except the FIFOs of the output.
+  [ -z "$(find . "$WORK/data" -xdev \( -name oci -o -name secrets -o -type p \) -prune -o -uid +1048575 -print)" ]
   compose down -v >&2
   : >single
 }

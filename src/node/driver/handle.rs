@@ -172,6 +172,7 @@ impl TaskHandle {
     pub async fn wait_with_notices(&self, emit: impl Fn(String)) -> ExitResult {
         let Inner::Shim(task) = &self.0 else { return self.wait().await };
         let notices = Notices::new(&task.state_dir, emit);
+        notices.start();
         let watch = async {
             if let (Ok(cgroup), Some(process)) = (task.cgroup(), &task.process) {
                 notices.watch(&cgroup, process).await;

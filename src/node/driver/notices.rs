@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use crate::cgroup::Cgroup;
 use crate::cgroup::oom::OomWatch;
+use crate::container::userns::hints;
 use crate::process::Process;
 use crate::shim::state_files::{ExitNotes, ExitResult, StateDir};
 
 /// Holds the number of OOM kills already reported, so that the next agent does not repeat them.
 const REPORTED_FILE: &str = "oom-reported.json";
+/// Exists once the warning about the task's start is reported.
+const START_REPORTED_FILE: &str = "start-reported.json";
 /// Delay between a memory event and the check. The kernel counts a kill after it sends the event,
 /// and a task that dies of the kill reports it in its exit status instead.
 const SETTLE_DELAY: Duration = Duration::from_secs(1);
@@ -28,6 +31,17 @@ impl<'a, F: Fn(String)> Notices<'a, F> {
     pub(crate) fn new(state_dir: &'a StateDir, emit: F) -> Self {
         let reported = state_dir.read(REPORTED_FILE).unwrap_or(0);
         Self { state_dir, emit, reported_oom_kills: AtomicU64::new(reported) }
+    }
+
+    /// Reports a setting that cannot work, once for each run.
+    pub(crate) fn start(&self) {
+        if let Some(warning) = hints::at_start(self.state_dir)
+            && self.state_dir.read::<bool>(START_REPORTED_FILE).is_err()
+        {
+            (self.emit)(warning);
+            // After a failure, the next agent repeats the message.
+            drop(self.state_dir.replace(START_REPORTED_FILE, &true));
+        }
     }
 
     /// Reports the OOM kills that `main` survives. Returns when the cgroup cannot be watched.

@@ -26,7 +26,7 @@ use super::{entrypoint, init, rootfs, seccomp_bpf, stdio};
 use crate::error::failed_to;
 use crate::shim::wire::TerminalSize;
 
-/// Needed to load a filter without `no_new_privs`, to own the terminal, and to create and enter the
+/// Needed to load a filter without `no_new_privs`, to own the streams, and to create and enter the
 /// working directory. They are not added to the bounding set, so no program can inherit them.
 const SETUP_CAPABILITIES: [Capability; 3] =
     [Capability::SysAdmin, Capability::Chown, Capability::DacOverride];
@@ -99,7 +99,9 @@ impl ContainerExecutor {
             dev_mount.attach()?;
         }
         self.shared.iter().try_for_each(SharedMount::join)?;
-        stdio::prepare(process, self.role).map_err(failed_to("set up the standard streams"))?;
+        let root_group = self.user_namespace.as_ref().map_or(0, |namespace| namespace.first_id);
+        stdio::prepare(process, self.role, root_group.into())
+            .map_err(failed_to("set up the standard streams"))?;
         let work_dir = spec.annotations().as_ref().and_then(|all| all.get(WORK_DIR_ANNOTATION));
         if let Some(dir) = self.work_dir.as_deref().or_else(|| work_dir.map(Path::new)) {
             enter_work_dir(dir, self.work_dir.is_none())

@@ -1,22 +1,25 @@
 //! Makes the standard streams of a container process usable, also when they are reopened as
 //! `/dev/stdin`, `/dev/stdout` or `/dev/stderr`. Runs inside the container.
 //!
-//! Pipes and FIFOs are prepared by the shim, which creates them.
+//! The shim sets the mode of the pipes and FIFOs, which it creates.
 
 use std::io;
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 
-use nix::fcntl::{FcntlArg, OFlag, fcntl, open};
-use nix::sys::stat::{Mode, fchmod};
-use nix::unistd::{dup2_stderr, dup2_stdout, fchown, geteuid};
+use nix::fcntl::{OFlag, open};
+use nix::sys::stat::{Mode, fchmod, fstat};
+use nix::unistd::{Gid, dup2_stderr, dup2_stdin, dup2_stdout, fchown, geteuid};
 use oci_spec::runtime::Process;
 
 use super::executor::Role;
 use crate::shim::wire::TerminalSize;
 
-pub(super) fn prepare(process: &Process, role: Role) -> io::Result<()> {
+/// `root_group` is the host's ID of the container's group 0.
+pub(super) fn prepare(process: &Process, role: Role, root_group: Gid) -> io::Result<()> {
     if process.terminal() != Some(true) {
-        return make_null_writable();
+        adopt(io::stdin().as_fd(), root_group, dup2_stdin)?;
+        adopt(io::stdout().as_fd(), root_group, dup2_stdout)?;
+        return adopt(io::stderr().as_fd(), root_group, dup2_stderr);
     }
     let mode = match role {
         Role::Main | Role::Init => 0o666,
@@ -32,16 +35,24 @@ pub(super) fn prepare(process: &Process, role: Role) -> io::Result<()> {
     Ok(())
 }
 
-/// With logs disabled, the output streams are `/dev/null`, which libcontainer 0.7 reopens
-/// read-only. Every write would fail with EBADF.
-fn make_null_writable() -> io::Result<()> {
-    let flags = OFlag::from_bits_retain(fcntl(io::stdout().as_fd(), FcntlArg::F_GETFL)?);
-    if flags & OFlag::O_ACCMODE == OFlag::O_RDONLY {
-        let null = open("/dev/null", OFlag::O_RDWR | OFlag::O_CLOEXEC, Mode::empty())?;
-        dup2_stdout(&null)?;
-        dup2_stderr(&null)?;
+/// Gives a stream to the container, whose entrypoint may change its owner and mode.
+fn adopt(
+    stream: BorrowedFd<'_>,
+    group: Gid,
+    replace: fn(OwnedFd) -> nix::Result<()>,
+) -> io::Result<()> {
+    if fstat(stream)?.st_mode & libc::S_IFMT == libc::S_IFIFO {
+        // As in runc, a file system that refuses the owner does not prevent the start.
+        fchown(stream, Some(geteuid()), Some(group)).unwrap_or_default();
+        return Ok(());
     }
-    Ok(())
+    // Any other stream is `/dev/null`. It is the host's, or libcontainer 0.7 has reopened it
+    // read-only, so that every write would fail with EBADF. A task can have replaced its own.
+    let flags = OFlag::O_RDWR | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW | OFlag::O_NOCTTY;
+    match open("/dev/null", flags, Mode::empty()) {
+        Ok(null) if fstat(&null)?.st_rdev == fstat(stream)?.st_rdev => Ok(replace(null)?),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 #[expect(unsafe_code, reason = "TIOCSWINSZ is an ioctl")]

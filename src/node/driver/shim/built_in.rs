@@ -12,7 +12,7 @@ use super::state_files::{Task, Workload};
 use super::wire::{FrameHeader, FrameType};
 use super::{processes, run};
 use crate::Operation;
-use crate::container::userns::Namespace;
+use crate::container::userns::{Namespace, hints};
 use crate::container::{exec_options, rootfs};
 use crate::copy::{self, Destination, Ownership};
 use crate::error::failed_to;
@@ -48,10 +48,24 @@ pub(super) fn serve(
     socket.write_all(&FrameHeader::frame(FrameType::Started, &[]))?;
     let result = perform(Frames { socket, unread: 0, is_closed: false }, task, root, operation);
     if let Err(error) = &result {
-        socket.write_all(&FrameHeader::frame(FrameType::Stderr, error.to_string().as_bytes()))?;
+        socket
+            .write_all(&FrameHeader::frame(FrameType::Stderr, describe(error, task).as_bytes()))?;
     }
     let code = i32::from(result.is_err());
     socket.write_all(&FrameHeader::frame(FrameType::Exited, &code.to_le_bytes()))
+}
+
+/// In the container's user namespace, a copy can neither read nor set an owner that it lacks.
+fn describe(error: &io::Error, task: &Task) -> String {
+    let Workload::Container(plan) = &task.workload else { return error.to_string() };
+    let has_entered = plan.extras.user_namespace.as_ref().is_some_and(|it| it.namespace.is_ok())
+        && stead_sys::user_namespace::is_active();
+    if has_entered
+        && matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput)
+    {
+        return format!("{error}; the user namespace may lack the owner; {}", hints::OPT_OUT);
+    }
+    error.to_string()
 }
 
 fn perform(

@@ -20,7 +20,7 @@ use crate::logs::rotate::{Policy, Writer};
 /// the pipe: the state directory is private, and `/proc/<pid>/fd` requires permission to trace.
 const REOPENABLE: Mode = Mode::from_bits_truncate(0o666);
 /// Amount of a stream's latest output that is kept to diagnose a failure.
-const TAIL_BYTES: usize = 512;
+const TAIL_BYTES: usize = 1024;
 
 /// The write ends passed to the task.
 pub(super) struct Output {

@@ -16,6 +16,7 @@ use super::state_files::{ExitNotes, ExitResult, RunRecord, StateDir, Workload};
 use super::streams::Streams;
 use crate::cgroup::Cgroup;
 use crate::container::mount_mirror::MountMirror;
+use crate::container::userns::hints;
 use crate::fence::Fallback;
 use crate::process::{ExitStatus, Process};
 
@@ -184,6 +185,11 @@ fn failure_hint(
     tails: &[Vec<u8>],
 ) -> Option<String> {
     let Some(ExitStatus::Exited(code)) = exit_status else { return None };
+    if code != 0
+        && let Some(hint) = hints::after_failure(&supervised.state_dir, &tails.join(&b'\n'))
+    {
+        return Some(hint);
+    }
     let hint = tails.iter().find_map(|tail| diagnosis::net_raw_hint(code, tail))?;
     let Workload::Container(plan) = supervised.state_dir.task().ok()?.workload else { return None };
     plan.capabilities.iter().all(|cap| cap != "CAP_NET_RAW").then_some(hint)

@@ -9,6 +9,7 @@
 //! An obstacle makes a container start with the host's users, unless its namespace is required.
 //! Nothing that a task can change may count as one.
 
+pub(crate) mod hints;
 mod layer_owners;
 mod mounts;
 mod obstacles;
@@ -35,7 +36,7 @@ use crate::user_namespace::{JobNamespace, Request, STATUS_FILE};
 #[derive(Debug)]
 pub(crate) struct Namespace {
     file: File,
-    first_id: u32,
+    pub(super) first_id: u32,
 }
 
 impl Namespace {
@@ -118,8 +119,8 @@ pub(super) fn apply(
         }
         Err(reason) if request.is_required => {
             return Err(format!(
-                "the container requires a user namespace, but cannot have one: {reason}; hint: to \
-                 run it with the host's users, set `userns_mode` (Podman: `userns`) to `host`"
+                "the container requires a user namespace, but cannot have one: {reason}; {}",
+                hints::OPT_OUT
             ));
         }
         Err(reason) => {

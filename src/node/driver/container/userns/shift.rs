@@ -4,6 +4,7 @@ use oci_spec::runtime::{LinuxDevice, LinuxDeviceType, Process, Spec};
 use stead_model::user_namespace::ID_COUNT;
 
 use super::Namespace;
+use super::obstacles::too_high;
 use crate::container::plan::ContainerPlan;
 use crate::user_namespace::host_id;
 
@@ -13,10 +14,11 @@ const TTY_GROUP: u32 = 5;
 impl Namespace {
     /// Converts the user and the groups of a process. Fails if the namespace lacks one.
     pub(crate) fn shift_user(&self, process: &mut Process) -> Result<(), String> {
+        // An exec session reports only the first 123 bytes of an error.
         let shift = |id: u32| {
             (id < ID_COUNT)
                 .then(|| self.first_id + id)
-                .ok_or_else(|| super::obstacles::too_high(id))
+                .ok_or_else(|| format!("{}; hint: set `userns_mode` to `host`", too_high(id)))
         };
         let mut user = process.user().clone();
         let (uid, gid) = (shift(user.uid())?, shift(user.gid())?);
