@@ -150,6 +150,15 @@ impl Cgroup {
         self.layout.version()
     }
 
+    /// Returns the relative path of the v2 cgroup below this one into which `pid` has moved, as in
+    /// Docker-in-Docker. A cgroup that passes controllers to its children accepts no process.
+    pub(crate) fn descendant_with(&self, pid: i32) -> Option<String> {
+        let lines = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+        let below =
+            Path::new(cgroup_path_in(&lines, "")?).strip_prefix(&self.path).ok()?.to_str()?;
+        (self.version() == Version::V2 && !below.is_empty()).then(|| below.to_owned())
+    }
+
     /// Returns the directory for `controller`, whether or not it exists.
     fn dir(&self, controller: &str) -> Option<PathBuf> {
         self.layout.mount_of(controller).map(|mount| mount.join(&self.path))

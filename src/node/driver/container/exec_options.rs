@@ -17,6 +17,8 @@ pub(crate) struct Overrides {
     pub(super) work_dir: Option<PathBuf>,
     /// The value of `HOME`, unless the container sets that variable.
     pub(crate) home: Option<String>,
+    /// The cgroup to join, relative to the container's.
+    pub(crate) sub_cgroup: Option<String>,
     identity: Option<UserIds>,
     capabilities: Option<LinuxCapabilities>,
 }

@@ -236,7 +236,8 @@ pub(crate) fn exec(
     });
     copied.map_err(failed)?;
     let (builder, listener) = builder(dir, root.clone(), stdio, executor)?;
-    let built = builder.as_tenant().with_detach(true).with_process(Some(&process)).build();
+    let builder = builder.as_tenant().with_sub_cgroup(overrides.sub_cgroup.clone());
+    let built = builder.with_detach(true).with_process(Some(&process)).build();
     drop(fs::remove_file(&process));
     drop(fs::remove_dir_all(&root));
     let pid = built.map_err(|error| describe_error(&error))?.as_raw();

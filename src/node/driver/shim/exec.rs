@@ -135,7 +135,8 @@ fn start(
     crate::port_filter::inherit(&StateDir::new(dir), &cgroup, || match &task.workload {
         Workload::Process(plan) => exec_on_host(task, plan, &cgroup, request),
         Workload::Container(plan) => {
-            let overrides = Overrides::resolve(options, plan, &task.context, pid)?;
+            let mut overrides = Overrides::resolve(options, plan, &task.context, pid)?;
+            overrides.sub_cgroup = cgroup.descendant_with(pid);
             exec_in_container(dir, plan, request, &overrides, options.detach)
         }
     })
