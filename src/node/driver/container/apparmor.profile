@@ -15,6 +15,9 @@ profile stead-default flags=(attach_disconnected,mediate_deleted) {
   signal receive,
   ptrace peer=stead-default,
   ptrace (readby,tracedby),
+  # With kernel.apparmor_restrict_unprivileged_unconfined, as on Ubuntu 26.04, the label is `stead-default//&unconfined`.
+  signal peer="stead-default//&*",
+  ptrace peer="stead-default//&*",
 
   # A new mount of procfs or sysfs would bypass the path rules below.
   deny mount,

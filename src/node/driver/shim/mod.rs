@@ -50,8 +50,11 @@ mod supervise;
 pub(crate) mod wire;
 
 use std::ffi::OsString;
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
+
+use nix::sys::signal::{Signal, kill};
 
 /// Entry point of the internal `stead __shim …` command. Takes the arguments after `__shim`.
 ///
@@ -63,6 +66,7 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
         (Some("run"), Some(dir)) => run::run(&dir),
         (Some("adopt"), Some(dir)) => run::adopt(&dir),
         (Some("exec"), Some(dir)) => exec::exec(&dir),
+        (Some("self-test"), None) => self_test(),
         (Some(crate::fence::VERB), Some(dir)) => run::detach()
             .and_then(|()| run::ignore_signals())
             .and_then(|()| crate::fence::watch(&dir)),
@@ -73,4 +77,12 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
         _ => return ExitCode::from(64),
     };
     if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// The program of `doctor`'s test container. AppArmor checks a signal to the sender like one to any
+/// other process of the container.
+fn self_test() -> io::Result<()> {
+    let Err(errno) = kill(nix::unistd::getpid(), Signal::SIGCONT) else { return Ok(()) };
+    writeln!(io::stderr(), "AppArmor or SELinux denies signals within a container: {errno}")?;
+    Err(errno.into())
 }

@@ -1,6 +1,6 @@
 //! Starts a test container with the node's driver settings and the defaults of a task.
 //!
-//! The container runs `stead version` on an empty image, with this binary and the host's libraries
+//! The container signals itself. It has an empty image, with this binary and the host's libraries
 //! mounted read-only. It uses no registry, agent, bridge or port.
 
 use std::collections::BTreeMap;
@@ -133,7 +133,7 @@ fn task_context(dir: &Path, netns: &File, cgroup_parent: &str) -> anyhow::Result
         devices: Vec::new(),
         image: Some(ImageRoot {
             layers: vec![create("layer")?],
-            cmd: vec![PROGRAM.to_owned(), "version".to_owned()],
+            cmd: vec![PROGRAM.to_owned(), "__shim".to_owned(), "self-test".to_owned()],
             ..ImageRoot::default()
         }),
         cgroup_parent: existing_cgroup(cgroup_parent),
