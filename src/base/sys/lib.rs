@@ -17,6 +17,7 @@
 //! - `ids`: random identifiers.
 //! - `inotify`: file change notification.
 //! - `insecure_tls`: a TLS verifier that accepts any certificate.
+//! - `ip_route`: detection of a host without IPv4.
 //! - `journal`: diagnostics on stderr, with priorities for the systemd journal.
 //! - `metrics`: counters and samples.
 //! - `mount_table`: the mount table, and mount propagation.
@@ -55,6 +56,8 @@ pub mod http_client;
 pub mod ids;
 pub mod inotify;
 pub mod insecure_tls;
+#[doc(hidden)]
+pub mod ip_route;
 pub mod journal;
 mod macros;
 pub mod metrics;

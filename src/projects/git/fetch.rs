@@ -14,6 +14,7 @@ use stead_client::git::{self, CloneOptions, Exported, GitError};
 use stead_feature::Context;
 use stead_sys::error::chain;
 use stead_sys::fs::{anonymous_file, free_bytes};
+use stead_sys::ip_route::{NO_IPV4, NO_IPV4_HINT, is_ipv6_only};
 use stead_sys::tasks::blocking;
 use tempfile::TempDir;
 
@@ -206,6 +207,8 @@ fn explain(text: &str) -> String {
         ("the server refused the deploy key", "add the key to the repository, with read access")
     } else if has(&["could not read Username", "Authentication failed"]) {
         ("it is private or does not exist", "use its SSH URL, or a valid access token")
+    } else if has(&["to connect", "unreachable"]) && is_ipv6_only() {
+        (&*format!("{text}; {NO_IPV4}"), NO_IPV4_HINT)
     } else if has(&["returned error: 30"]) {
         ("the server redirects", "use the exact clone URL, which usually ends in `.git`")
     } else if has(&["index-pack", "the repository exceeds"]) {

@@ -84,6 +84,25 @@ fn a_dev_agent_checks_its_own_ports_and_directory_one_run_at_a_time() {
 }
 
 #[test]
+fn a_host_without_ipv4_gets_an_explanation() {
+    const CAUSE: &str = "no IPv4 route";
+    let Some(lan) = Lan::new(STEAD) else { return };
+    let host = lan.agent("server", "");
+    fs::write(host.dir().join("agent.hcl"), "").unwrap();
+    let _process = Process::start(&host, &["-dev"]);
+    host.wait_for_nodes("ready", 1);
+    let warns = || found(&host.api(PATH), "network").concat().contains(CAUSE);
+    assert!(!warns(), "a host without any route has another problem");
+    host.namespace
+        .sh("ip link add six type veth peer name far && ip link set six up && ip link set far up");
+    host.namespace
+        .sh("ip address add 2001:db8::2/64 dev six nodad && ip -6 route replace default dev six");
+    assert!(warns());
+    host.fails(&["image", "pull", "203.0.113.1/app:1"], CAUSE);
+    host.fails(&["git", "add", "git://203.0.113.1/app.git"], CAUSE);
+}
+
+#[test]
 fn a_server_forwards_the_checks_to_a_node() {
     let Some(lan) = Lan::new(STEAD) else { return };
     let server = lan.server();

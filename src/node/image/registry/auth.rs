@@ -17,9 +17,10 @@ use reqwest::header::{
 use reqwest::{Method, Response, StatusCode, Url};
 use serde::Deserialize;
 use stead_sys::clock;
+use stead_sys::ip_route::is_ipv6_only;
 
 use super::challenge::Challenge;
-use super::error::{RegistryError, SanitizedText, status_failure, transport_failure};
+use super::error::{RegistryError, SanitizedText, send_failure, status_failure, transport_failure};
 use super::helper::HelperError;
 use super::hosts::{Schemes, is_at};
 use super::retry::{Failure, parse_retry_after};
@@ -227,7 +228,8 @@ impl RepositoryClient {
         if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization.clone());
         }
-        let response = request.send().await.map_err(|it| transport_failure(&self.registry, it))?;
+        let response =
+            request.send().await.map_err(|it| send_failure(&self.registry, it, is_ipv6_only()))?;
         self.has_responded.store(true, Ordering::Relaxed);
         if response.status().as_u16() <= 401 {
             self.progress.notify(Notice::Responded);

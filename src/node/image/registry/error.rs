@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::Deserialize;
+use stead_sys::ip_route::{NO_IPV4, NO_IPV4_HINT};
 
 use super::retry::{Failure, Recovery};
 use crate::credentials::CredentialsError;
@@ -20,6 +21,10 @@ const GENERIC_MESSAGES: [&str; 5] = [
     "repository name not known to registry",
     "requested access to the resource is denied",
 ];
+
+const RATE_LIMIT_DETAIL: &str = "too many pulls; hint: wait, or log in for a higher limit: set \
+    `auth.config` in the agent's `plugin \"docker\"` block to a Docker config.json, or pass \
+    -username to `stead image pull`";
 
 /// Failure of a registry request.
 #[derive(Debug, thiserror::Error)]
@@ -154,6 +159,8 @@ pub(super) fn status_failure(
 ) -> Failure {
     let registry = registry.to_owned();
     let ErrorEntry { code, message } = error_entry(body);
+    // A mirror passes on Docker Hub's message.
+    let has_pull_limit = registry.ends_with("docker.io") || message.contains("rate limit");
     let mut error = match (status, code.as_str()) {
         (400..=499, "TOOMANYREQUESTS") => RegistryError::Busy { registry, status: 429 },
         (408 | 429 | 500..=599, _) => RegistryError::Busy { registry, status },
@@ -187,6 +194,9 @@ pub(super) fn status_failure(
     if let Some(delay) = retry_after {
         error = error.with_detail(&format!("retry after {} s", delay.as_secs()));
     }
+    if has_pull_limit && matches!(error.cause(), RegistryError::Busy { status: 429, .. }) {
+        error = error.with_detail(RATE_LIMIT_DETAIL);
+    }
     Failure { error, recovery: Recovery::After(retry_after.unwrap_or_default()) }
 }
 
@@ -204,17 +214,30 @@ pub(super) fn transport_failure(registry: &str, error: reqwest::Error) -> Failur
         let error = RegistryError::Tls { registry, source };
         return Failure { error, recovery: Recovery::IfReachedBefore };
     }
-    let is_transient = if error.is_connect() { is_reset(&error) } else { !error.is_timeout() };
+    let is_transient = if error.is_connect() {
+        has_kind(&error, io::ErrorKind::ConnectionReset)
+    } else {
+        !error.is_timeout()
+    };
     let recovery =
         if is_transient { Recovery::After(Duration::ZERO) } else { Recovery::IfReachedBefore };
     Failure { error: RegistryError::Unreachable { registry, source }, recovery }
 }
 
-fn is_reset(error: &(dyn std::error::Error + 'static)) -> bool {
+/// Like [`transport_failure`], and explains a missing route if the host has only IPv6.
+pub(super) fn send_failure(registry: &str, error: reqwest::Error, is_ipv6_only: bool) -> Failure {
+    let needs_ipv4 = is_ipv6_only && has_kind(&error, io::ErrorKind::NetworkUnreachable);
+    let mut failure = transport_failure(registry, error);
+    if needs_ipv4 && let RegistryError::Unreachable { source, .. } = &mut failure.error {
+        *source = SanitizedText(format!("{NO_IPV4}; hint: {NO_IPV4_HINT}"));
+    }
+    failure
+}
+
+fn has_kind(error: &(dyn std::error::Error + 'static), kind: io::ErrorKind) -> bool {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes.filter_map(|error| error.downcast_ref::<io::Error>()).any(|error| {
-        error.kind() == io::ErrorKind::ConnectionReset
-            || error.get_ref().is_some_and(|inner| is_reset(inner))
+        error.kind() == kind || error.get_ref().is_some_and(|inner| has_kind(inner, kind))
     })
 }
 
@@ -256,6 +279,19 @@ mod tests {
         assert!(text(502, "<html>Bad Gateway</html>").ends_with("502"));
         let unknown = r#"{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}"#;
         assert_eq!(text(404, unknown), "not found in registry `r`");
+    }
+
+    #[test]
+    fn a_pull_limit_names_the_login() {
+        let has_hint = |registry, status, body: &str| {
+            status_failure(registry, status, body.as_bytes(), None)
+                .error
+                .to_string()
+                .contains("`auth.config`")
+        };
+        assert!(has_hint("docker.io", 429, ""));
+        assert!(has_hint("mirror", 429, "You have reached your unauthenticated pull rate limit."));
+        assert!(!has_hint("docker.io", 503, "") && !has_hint("r", 429, ""));
     }
 
     #[test]

@@ -28,6 +28,7 @@ use crate::agent::doctor::{Request, TIMEOUT_SECS};
 use crate::agent::{Options, run};
 use nix::unistd::geteuid;
 use stead_config::Config;
+use stead_sys::ip_route::{NO_IPV4, NO_IPV4_HINT, has_nat64, is_ipv6_only};
 
 #[doc(hidden)]
 pub use crate::agent::doctor::VERB;
@@ -84,6 +85,10 @@ fn findings(facts: &checks::Facts, config: Option<&Config>, paths: &[PathBuf]) -
     let upgrade = stead_upgrade::files::problem();
     findings.extend(upgrade.map(|(found, hint)| checks::warning("upgrade", found, &hint)));
     findings.extend(git::finding());
+    // Without a working resolver, the lookup would only time out.
+    if is_ipv6_only() && !(facts.resolvers.iter().any(|(_, responds)| *responds) && has_nat64()) {
+        findings.push(checks::warning("network", NO_IPV4.to_owned(), NO_IPV4_HINT));
+    }
     findings.extend(config.and_then(consul::finding));
     findings.extend(config.and_then(vault::finding));
     if facts.is_root {
