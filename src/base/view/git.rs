@@ -25,6 +25,18 @@ pub struct Change {
     pub accepts_host_key: bool,
 }
 
+/// A [`Change`] with the settings that a server of version 0.3.0 ignores.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct ExtendedChange {
+    #[serde(flatten)]
+    pub change: Change,
+    /// Replaces the generated secret, because GitLab generates its signing token itself.
+    pub webhook_secret: Option<Secret>,
+}
+
 /// A repository with its deployments.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use stead_api_client::{Call, Route, v1};
 use stead_model::acl::Secret;
-use stead_view::git::{Change, Deployment, Log, Repository, default_name, short_commit};
+use stead_view::git::{
+    Change, Deployment, ExtendedChange, Log, Repository, default_name, short_commit,
+};
 
 use super::client::Client;
 use super::exit::{Failure, Outcome};
@@ -109,6 +111,9 @@ pub(super) struct Settings {
     /// File with `TOKEN` or `USER:TOKEN` for an HTTPS URL
     #[arg(long, value_name = "FILE")]
     access_token_file: Option<PathBuf>,
+    /// File with the secret or signing token of the webhook [default: a generated secret]
+    #[arg(long, value_name = "FILE")]
+    webhook_secret_file: Option<PathBuf>,
     /// File with the values of a new project
     #[arg(long, value_name = "FILE")]
     env_file: Option<PathBuf>,
@@ -189,7 +194,9 @@ async fn save(client: &Client, target: &Target, change: Change, settings: Settin
         let text = stead_sys::text_file::read(&path).map(Secret::from);
         text.map_err(|error| Failure::new(format!("failed to read {}: {error}", path.display())))
     };
-    let change = Change {
+    let mut body = ExtendedChange::default();
+    body.webhook_secret = settings.webhook_secret_file.map(read).transpose()?;
+    body.change = Change {
         branch: settings.branch,
         path: settings.path,
         poll_seconds: settings.poll,
@@ -198,8 +205,13 @@ async fn save(client: &Client, target: &Target, change: Change, settings: Settin
         domains: Some(settings.domain).filter(|all| !all.is_empty()),
         ..change
     };
+    let change = &body.change;
     let context = if change.is_new { "Error adding the repository" } else { WRITE };
-    let saved = client.call(target.at(v1::put_repository).body(&change), context).await?;
+    let saved = client.call(target.at(v1::put_repository).body(&body), context).await?;
+    if body.webhook_secret.as_ref().is_some_and(|it| !saved.webhook_secret.is(it.reveal().trim())) {
+        let text = "The server saved the repository without the webhook secret";
+        return Err(Failure::new(text).hint("upgrade the servers"));
+    }
     output::line(format!("{} {}", if change.is_new { "Added" } else { "Saved" }, saved.name));
     for warning in &saved.warnings {
         output::note(format!("warning: {warning}"));

@@ -36,6 +36,11 @@ fn run(script: &str, programs: &[&str]) {
 }
 
 #[test]
+fn a_webhook_can_have_a_signing_token() {
+    run("signing-token", &[]);
+}
+
+#[test]
 fn a_project_keeps_its_site_and_its_data_through_broken_commits() {
     run("project", &[]);
 }

@@ -13,7 +13,7 @@ use stead_sys::command::command;
 use stead_sys::error::ErrorKind;
 use stead_sys::ids;
 use stead_sys::tasks::blocking;
-use stead_view::git::Change;
+use stead_view::git::{Change, ExtendedChange};
 
 use super::leader::project;
 use super::record::{self, Record, Request};
@@ -29,7 +29,8 @@ const MAX_TEXT_BYTES: usize = 2000;
 const DEFAULT_POLL_SECONDS: u64 = 60;
 
 pub(super) async fn put(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<Record> {
-    let (store, change): (_, Change) = (git.store()?, decode(request.body)?);
+    let store = git.store()?;
+    let ExtendedChange { change, webhook_secret, .. } = decode(request.body)?;
     let _changing = git.changing.lock().await;
     let mut record = if change.is_new { new(git, request)? } else { find(git, request)? };
     let caller = authorize(git, request, &mut record)?;
@@ -39,6 +40,9 @@ pub(super) async fn put(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult
         return Err(invalid("the project exists; hint: change its values and domains there"));
     }
     apply(&mut record, &change).map_err(invalid)?;
+    if let Some(secret) = webhook_secret {
+        record.webhook_secret = crate::webhook::parse_secret(secret.reveal()).map_err(invalid)?;
+    }
     if change.is_new {
         api.send(v1::namespace(&record.namespace)).await?;
         if let Some(view) = &existing {

@@ -23,10 +23,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `repository` is `NAME@NAMESPACE`.
 pub(crate) async fn serve(ui: &Ui, request: &Parts, repository: &str, body: Body) -> Response {
-    let Some(proof) = PROOF_HEADERS.iter().find_map(|name| request.headers.get(*name)) else {
+    let proofs = proofs(request);
+    if proofs.is_empty() {
         return (StatusCode::FORBIDDEN, "The delivery is not signed. Set the webhook's secret.")
             .into_response();
-    };
+    }
     let declared = body.size_hint().upper().and_then(|size| usize::try_from(size).ok());
     let read = async {
         let permit =
@@ -37,11 +38,26 @@ pub(crate) async fn serve(ui: &Ui, request: &Parts, repository: &str, body: Body
         return (StatusCode::BAD_REQUEST, "The payload is incomplete, or larger than 4 MiB.")
             .into_response();
     };
-    let delivery = Body::from([proof.as_bytes(), &payload[..]].join(&b'\n'));
     let api = Api::new(ui.api.clone(), None, request.extensions.clone());
     let target = super::at(link::split_namespace(repository), v1::deliver_webhook).target();
-    match async { api.send(api.request(Method::PUT, &target, delivery)?).await }.await {
-        Ok(_) => (StatusCode::ACCEPTED, "Accepted").into_response(),
-        Err(error) => (error.status, error.message).into_response(),
+    let mut refusal = StatusCode::FORBIDDEN.into_response();
+    for proof in proofs {
+        let delivery = Body::from([proof.as_bytes(), &payload[..]].concat());
+        match async { api.send(api.request(Method::PUT, &target, delivery)?).await }.await {
+            Ok(_) => return (StatusCode::ACCEPTED, "Accepted").into_response(),
+            Err(error) => refusal = (error.status, error.message).into_response(),
+        }
     }
+    refusal
+}
+
+/// Returns the text before the payload for each proof. GitLab can send both its secret token and a
+/// signature, which also covers the delivery's ID and time.
+fn proofs(request: &Parts) -> Vec<String> {
+    let header = |name: &str| request.headers.get(name)?.to_str().ok();
+    let plain = PROOF_HEADERS.into_iter().find_map(header).map(|proof| format!("{proof}\n"));
+    let standard = header("webhook-signature").and_then(|proof| {
+        Some(format!("{proof}\n{}.{}.", header("webhook-id")?, header("webhook-timestamp")?))
+    });
+    plain.into_iter().chain(standard).collect()
 }
