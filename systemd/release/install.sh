@@ -1,7 +1,7 @@
 #!/bin/sh
-# Downloads stead, verifies its signature and checksum, and runs `stead setup` with this script's arguments:
+# Downloads stead, verifies its signature and checksum, and runs `sudo stead setup` with this script's arguments:
 #
-#   curl -fsSL @URL@/install.sh | sudo sh -s -- [FLAG...]
+#   curl -fsSL @URL@/install.sh | sh -s -- [FLAG...]
 #
 # STEAD_URL selects a mirror. The files must be signed with the key @FINGERPRINT@.
 
@@ -15,6 +15,8 @@
   timeout_seconds=30
 
   has() { command -v "$1" >/dev/null; }
+  is_root() { grep -q '^Uid:[[:space:]]0[[:space:]]' /proc/self/status; }
+  is_piped_to_sudo_rs() { [ ! -t 0 ] && grep -qs ^sudo /proc/$PPID/comm && /proc/$PPID/exe --version 2>&1 | grep -q sudo-rs; }
 
   fail() { # MESSAGE HINT
     printf 'install.sh: %s; nothing was installed\nhint: %s\n' "$1" "$2" >&2
@@ -39,7 +41,7 @@
         # Debian's BusyBox crashes on -T, so wget keeps its default timeout.
         wget -q -t 3 -O "$work/$1" "${url%/}/$1"
       fi
-    ) || fail "failed to download ${url%/}/$1" "check the network, the package ca-certificates, and the free space in ${work%/*}"
+    ) || fail "failed to download ${url%/}/$1" "check the network (github.com needs IPv4), the package ca-certificates, and the free space in ${work%/*}"
   }
 
   # APT depends on gpgv up to Debian 12 and on Ubuntu, and on sqv since Debian 13.
@@ -59,6 +61,16 @@
   has curl || has wget || fail "neither curl nor wget is installed" "install the packages curl and ca-certificates"
   has gpgv || has sqv || fail "neither gpgv nor sqv is installed" "install the package gpgv, or GnuPG"
   name=$(binary_name)
+
+  # In a pipeline, standard input is this script, and setup would proceed without its prompt.
+  input=/dev/null
+  if (: </dev/tty) 2>/dev/null; then input=/dev/tty; fi
+  if [ $input = /dev/tty ] && is_piped_to_sudo_rs; then
+    case "$* " in
+      *'-yes '* | *'-dry-run '*) input=/dev/null ;;
+      *) fail "sudo-rs passes no input to a piped script" "pipe the script to sh without sudo, which it calls itself" ;;
+    esac
+  fi
 
   # /tmp is often in memory, or mounted with noexec.
   work=$(mktemp -d "${TMPDIR:-/var/tmp}/stead.XXXXXXXX")
@@ -80,8 +92,7 @@
     fail "failed to run the binary" "if ${work%/*} is mounted with noexec, set TMPDIR to another directory"
   echo "Verified $version"
 
-  # In a pipeline, standard input is this script, and setup would proceed without its prompt.
-  input=/dev/null
-  if (: </dev/tty) 2>/dev/null; then input=/dev/tty; fi
-  "$work/stead" setup "$@" <$input
+  set -- "$work/stead" setup "$@"
+  if ! is_root && has sudo; then set -- sudo "$@"; fi
+  "$@" <$input
 }

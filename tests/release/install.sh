@@ -9,6 +9,10 @@ mkdir "$tmp"
 stand_in "$binary" 1.0.0
 sign release
 save
+# Without root, the script calls sudo.
+mkdir "$work/bin"
+ln -s "$(command -v env)" "$work/bin/sudo"
+PATH=$work/bin:$PATH
 
 host_has() { # SHELL PROGRAM...
   rm -rf "$work/path" && mkdir "$work/path"

@@ -1,4 +1,5 @@
-//! No message proposes to delete data unless it first names a way to keep it.
+//! No message proposes to delete data unless it first names a way to keep it, and none
+//! proposes a command that fails on a supported host.
 
 use crate::assert_none;
 use crate::source::Source;
@@ -45,5 +46,23 @@ fn no_page_has_a_command_that_deletes_from_the_data_directory() {
         let found = lines.filter(|line| line.contains("rm -r") && line.contains("/var/lib/stead"));
         problems.extend(found.map(|line| format!("{}: {line}", page.path)));
     }
+    assert_none(&problems);
+}
+
+/// sudo-rs, which is Ubuntu's `sudo`, ignores `-E`, and passes no terminal input to a piped script.
+#[test]
+fn advice_works_with_sudo_rs() {
+    let mut problems = Vec::new();
+    let mut check = |source: &Source| {
+        let is_wrong = |line: &&str| {
+            line.contains("sudo")
+                && ["sudo -E", "`-E`", "with -E", "| sudo sh"].iter().any(|it| line.contains(it))
+        };
+        problems.extend(
+            source.text.lines().filter(is_wrong).map(|line| format!("{}: {line}", source.path)),
+        );
+    };
+    Source::production().iter().for_each(&mut check);
+    Source::below("docs", ".md").iter().for_each(&mut check);
     assert_none(&problems);
 }

@@ -51,7 +51,8 @@ fn engine_failure(error: EngineError) -> Failure {
 
 pub(crate) async fn run(args: &Args) -> Outcome {
     if !nix::unistd::geteuid().is_root() {
-        return Err(Failure::new("restore -all must be run as root").hint("use `sudo -E`"));
+        let hint = "use `sudo`, with -key-file and -credentials-file instead of variables";
+        return Err(Failure::new("restore -all must be run as root").hint(hint));
     }
     if args.selection.target_name.is_some() {
         return Err(Failure::new("-target does not apply to -all").hint("pass that target's URL"));

@@ -57,7 +57,7 @@ impl Credentials {
             return Err(TargetError::invalid("an S3 target needs an access key and a secret key")
                 .with_hint(
                     "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass -credentials-file; \
-                     `sudo` keeps the variables only with -E",
+                     `sudo` drops the variables",
                 ));
         }
         if !self.region.is_empty() && !refusal::is_word(&self.region) {
