@@ -18,7 +18,7 @@ base_select() {
   case $1 in
     debian-12) suite=bookworm packages+=,linux-image-cloud-amd64 ;;
     debian-13) suite=trixie packages+=,linux-image-cloud-amd64 ;;
-    ubuntu-like) suite=trixie packages+=,linux-image-cloud-amd64,$ubuntu_packages ;;
+    ubuntu-like) suite=trixie packages+=,linux-image-cloud-amd64,sudo-rs,$ubuntu_packages ;;
     ubuntu-24.04)
       if [ ! -s "$keyring" ]; then
         echo "failed to find Ubuntu's archive keyring $keyring" >&2

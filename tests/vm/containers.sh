@@ -5,6 +5,7 @@
 set -uo pipefail
 . /srv/checks.sh
 scope=/sys/fs/cgroup/stead.slice/stead-tasks.scope
+label='stead-default\( (enforce)\|//&unconfined .*\)'
 
 logged() { grep -x "$2" /var/lib/stead/alloc/*/alloc/logs/"$1".stdout.0; } # TASK LINE
 agent_logged() { journalctl -b -u stead --no-pager | grep "$1"; }
@@ -57,8 +58,8 @@ JOB
   ok "the scope is delegated" test "$(systemctl show -P Delegate stead-tasks.scope)" = yes
 
   ok "the container can open the tun device" logged confined "tun opened"
-  ok "AppArmor confines the program" logged confined "program stead-default (enforce)"
-  ok "AppArmor confines init, whose output can be reopened" logged confined "init stead-default (enforce)"
+  ok "AppArmor confines the program" logged confined "program $label"
+  ok "AppArmor confines init, whose output can be reopened" logged confined "init $label"
   ok "AppArmor confines alloc exec" exec_is_confined
   ok "the profile denies mounts" logged confined "mount denied"
   until_ok "apparmor=unconfined allows them" logged unconfined "mount allowed"

@@ -37,7 +37,7 @@ ok "the release is served" busybox httpd -p "${url#*//}" -h /srv/site
 
 cp /srv/site/SHA256SUMS /run
 echo >>/srv/site/SHA256SUMS
-ok "the script refuses changed checksums" prints 1 'failed to verify the signature' "curl -fsSL $url/install.sh | sudo sh -s -- -yes"
+ok "the script refuses changed checksums" prints 1 'failed to verify the signature' "curl -fsSL $url/install.sh | sh -s -- -yes"
 ok "  the host is empty" is_empty_host
 cp /run/SHA256SUMS /srv/site
 

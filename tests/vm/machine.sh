@@ -82,7 +82,10 @@ machine_disk() {
   ln -s ../inside.service "$units/multi-user.target.wants/"
   for unit in "${masked_units[@]}"; do ln -s /dev/null "$units/$unit"; done
   if [[ $distribution == ubuntu-* ]]; then ln -sf ../run/systemd/resolve/stub-resolv.conf "$root/etc/resolv.conf"; fi
-  if [ "$distribution" = ubuntu-like ]; then install -m 644 tests/vm/ubuntu-like.conf "$root/etc/sysctl.d/"; fi
+  if [ "$distribution" = ubuntu-like ]; then
+    install -m 644 tests/vm/ubuntu-like.conf "$root/etc/sysctl.d/"
+    ln -sf sudo-rs "$root/usr/bin/sudo"
+  fi
   machine_image
   cp -r "$image" "$root/srv/"
   if [ -n "${overlay:-}" ]; then cp -r "$overlay/." "$root"; fi

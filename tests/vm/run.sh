@@ -8,7 +8,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/vm/machine.sh
 . tests/vm/releases.sh
-all=(host containers compose ingress backup fencing mesh manual install upgrade orders shutdown user-namespaces arm64)
+all=(host containers compose ingress backup fencing mesh manual install ubuntu-defaults upgrade orders shutdown user-namespaces arm64)
 parts=("${@:2}")
 if [ ${#parts[@]} = 0 ]; then parts=("${all[@]}"); fi
 for part in "${parts[@]}"; do
@@ -29,6 +29,7 @@ prepare() { # PART
       release_site "$srv/site"
       cp docs/guides/downloads.md "$srv"
       ;;
+    ubuntu-defaults) release_site "$srv/site" ;;
     upgrade) release_versions "$srv" ;;
     user-namespaces)
       bash tests/packages.sh test
@@ -45,6 +46,7 @@ run_part() { # STEAD_BINARY PART
     binary=${STEAD_VM_ARM64_BINARY:-$(bash systemd/build.sh --arm64 --static)}
     distribution=debian-12-arm64
   fi
+  if [ "$2" = ubuntu-defaults ]; then distribution=ubuntu-like; fi
   machine_begin "$binary"
   overlay=$work/overlay srv=$work/overlay/srv
   mkdir -p "$srv"

@@ -43,7 +43,7 @@ check_ubuntu() {
   task=$(web_pid) agent=$(agent_pid)
   ok "the user cannot use a user namespace" not as_owner unshare --map-root-user true
   ok "the container has one" test ! "/proc/$task/ns/user" -ef /proc/1/ns/user
-  ok "AppArmor confines it" grep 'stead-default (enforce)' "/proc/$task/attr/current"
+  ok "AppArmor confines it" grep -E 'stead-default( .enforce|//&unconfined)' "/proc/$task/attr/current"
   ok "systemd-networkd restarts" systemctl restart systemd-networkd
   check_traffic
   # A replaced file makes the agent, the shims and the proxy outdated, as an update of a library does.
