@@ -112,8 +112,14 @@ fn add_storage(subject: &Subject, found: &mut Vec<Found>) {
         found.push(if docker_socket::is_socket_path(path) {
             // Only the node can rule out that the host has a real socket there.
             let is_absent = facts.data_dir.is_some() && facts.has_started && !facts.is_observed;
-            let is_served = subject.node.as_deref().is_some_and(docker_socket::is_served_by);
-            if is_absent && is_served { docker_api() } else { socket(subject, path) }
+            let placed = subject.definition().zip(subject.node.as_deref());
+            let is_replaced = placed.is_some_and(|((_, _, task), node)| {
+                let is_chosen = docker_socket::is_read_only(task)
+                    && stead_model::grant::is_honored_by(node)
+                    && !facts.is_observed;
+                (is_absent || is_chosen) && docker_socket::is_served_to(task, node)
+            });
+            if is_replaced { docker_api() } else { socket(subject, path) }
         } else if facts.data_dir.as_deref().is_some_and(|dir| control::has_keys(path, dir)) {
             Found::new(Kind::Path, text + ", which has stead's keys").controlling(true)
         } else {

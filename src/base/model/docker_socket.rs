@@ -6,10 +6,10 @@ use std::path::{Component, Path, PathBuf};
 
 use serde_json::{Map, Value};
 
-use crate::Node;
-use crate::bind_mount::{items, mount_type};
+use crate::bind_mount::{bind_mounts, items, mount_type};
+use crate::{Node, Task, grant, job_meta};
 
-/// Node attribute that is `true` if `client.docker_api` is enabled.
+/// Node attribute that has the value of `client.docker_api.enabled`, if that is set.
 pub const NODE_ATTRIBUTE: &str = "stead.docker_api";
 
 /// Host paths of the sockets of Docker and of Podman.
@@ -67,6 +67,38 @@ pub fn take_mounts(
         }
     }
     targets
+}
+
+/// The value of [`job_meta::DOCKER_SOCKET_META`] that selects stead's socket.
+#[doc(hidden)]
+pub const READ_ONLY: &str = "read-only";
+
+pub(crate) fn parse_read_only(text: &str) -> job_meta::Parsed<bool> {
+    match text {
+        READ_ONLY => Ok(true),
+        "host" => Ok(false),
+        _ => Err("`read-only` or `host`"),
+    }
+}
+
+/// Whether the task must get stead's socket even if the host has Docker's. An invalid value counts.
+#[doc(hidden)]
+pub fn is_read_only(task: &Task) -> bool {
+    let entry = job_meta::docker_socket(task);
+    entry.is_set() && entry.value() != Some(false)
+}
+
+/// Whether the task has a bind mount of one of [`PATHS`].
+#[doc(hidden)]
+pub fn is_mounted_by(task: &Task) -> bool {
+    task.config.iter().flat_map(bind_mounts).any(|mount| is_socket_path(mount.source))
+}
+
+/// Whether the node serves the task. A grant applies unless the node has its own setting.
+#[doc(hidden)]
+pub fn is_served_to(task: &Task, node: &Node) -> bool {
+    let is_granted = grant::has(task, grant::SOCKET) && grant::is_honored_by(node);
+    is_served_by(node) || (is_granted && !node.attributes.contains_key(NODE_ATTRIBUTE))
 }
 
 #[cfg(test)]

@@ -109,6 +109,10 @@ keys! {
     HEALTHCHECK_META = "stead_healthcheck", healthcheck(task);
     /// With `never`, a missing image is an error instead of a pull.
     PULL_POLICY_META = "stead_pull_policy", pull_policy(task);
+    /// With `read-only`, a mount of Docker's socket is never the host's socket. With `host`, the
+    /// default, it is if the host has one.
+    DOCKER_SOCKET_META = "stead_docker_socket", docker_socket(task) -> bool
+        = crate::docker_socket::parse_read_only;
     /// A digest of the values in the task's variable.
     VALUES_DIGEST_META = "stead_values_digest", values_digest(task);
     /// Whether containers run in a user namespace: `auto`, `required` or `off`.

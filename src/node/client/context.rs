@@ -73,8 +73,8 @@ pub struct ClientContext {
     pub(crate) projects: crate::project::Projects,
     /// GPUs and USB devices.
     pub(crate) devices: crate::device::Devices,
-    /// The sockets that replace Docker's, or `None` if they are disabled.
-    pub(crate) docker_api: Option<crate::docker_api::DockerApi>,
+    /// The sockets that replace Docker's.
+    pub(crate) docker_api: crate::docker_api::DockerApi,
     /// Dynamic host volumes.
     pub(crate) host_volumes: crate::volume::host::HostVolumes,
     /// The holds and pauses of backups and restores.

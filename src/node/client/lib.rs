@@ -340,7 +340,7 @@ impl ClientEndpoint {
             disks: alloc::disk::Disks::new(&tasks),
             projects: project::Projects::default(),
             devices: device::Devices::new(config.devices.clone()),
-            docker_api: config.docker_api.clone().map(docker_api::DockerApi::new),
+            docker_api: docker_api::DockerApi::new(config.docker_api.clone().unwrap_or_default()),
             host_volumes: volume::host::HostVolumes::new(&config),
             volume_access: volume::access::VolumeAccess::new(&journal),
             sleep: sleep::Ledger::default(),

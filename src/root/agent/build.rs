@@ -343,6 +343,9 @@ fn prepare(
     let default = safe_defaults::includes_data_rules(config)
         .then(|| (stead_project::user_namespace::DEFAULT_ATTRIBUTE.to_owned(), "true".to_owned()));
     let filters_ports = extensions.filter_undeclared_ports.unwrap_or(!is_relaxed);
+    let socket = extensions
+        .docker_api
+        .map(|it| (stead_model::docker_socket::NODE_ATTRIBUTE.to_owned(), it.to_string()));
     let plugins = extensions.plugins.clone();
     let work = move || {
         let _lock = lock;
@@ -352,7 +355,7 @@ fn prepare(
         let client = InitializedClient::new(role.node, parts)?.with_relaxed_disks(is_relaxed);
         Ok(client
             .filtering_undeclared_ports(filters_ports)
-            .with_attributes(default)
+            .with_attributes(default.into_iter().chain(socket))
             .with_attributes(claim.map(|it| (takeover::CLAIM.to_owned(), it))))
     };
     Ok(Some(tokio::task::spawn_blocking(work)))

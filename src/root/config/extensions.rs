@@ -16,6 +16,9 @@ pub struct Extensions {
     pub plugins: PluginSettings,
     /// `server.raft_multiplier`.
     pub raft_multiplier: Option<u8>,
+    /// `client.docker_api.enabled`. Without it, only projects with a grant get the socket.
+    #[doc(hidden)]
+    pub docker_api: Option<bool>,
 }
 
 impl Extensions {
@@ -25,7 +28,8 @@ impl Extensions {
         let plugins = settings.as_ref().map(super::plugin_settings::read).unwrap_or_default();
         let raft_multiplier =
             settings.as_ref().and_then(|it| super::server::raft_multiplier(it).ok()?);
+        let docker_api = settings.as_ref().and_then(|it| it.flag("client.docker_api.enabled"));
         let filter_undeclared_ports = settings.and_then(|it| it.flag(super::ports::UNDECLARED));
-        Self { ingress, filter_undeclared_ports, plugins, raft_multiplier }
+        Self { ingress, filter_undeclared_ports, plugins, raft_multiplier, docker_api }
     }
 }

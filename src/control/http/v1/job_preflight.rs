@@ -89,8 +89,8 @@ async fn host_warnings(cx: &Context, job: &Job, checks: Vec<HostCheck>) -> Vec<S
                 let has = if lacks(node).is_some() { "has" } else { "may have" };
                 format!(
                     "node {:?} {has} a real socket at {path:?}: a service that is allowed to mount \
-                     it controls the host, even with `:ro`; hint: remove the mount, or remove \
-                     Docker and its socket; see docs/reference/docker-socket.md",
+                     it controls the host, even with `:ro`; hint: to show it stead's containers \
+                     instead, set `x-stead-docker-socket: read-only` in the service",
                     node.name
                 )
             }

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Each task has its own socket, which identifies the caller. It is served until the allocation
-//! ends. Nothing here exists unless `client.docker_api` is enabled.
+//! ends. A task needs its project's grant, or a node with `client.docker_api`.
 
 mod backend;
 mod describe;
@@ -24,13 +24,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::FutureExt as _;
 use serde_json::{Map, Value};
 use stead_driver::{DriverError, Mount, TaskContext};
-use stead_model::{AllocId, Allocation, docker_socket, glob};
+use stead_model::{AllocId, Allocation, Task, docker_socket, glob};
 use stead_sys::tasks::{TaskSet, blocking};
 use tokio::net::UnixListener;
 use tokio::sync::{mpsc, watch};
 
 use self::backend::NodeBackend;
 pub(crate) use self::describe::command_line;
+use crate::alloc::handle::AllocHandle;
 use crate::config::DockerApiConfig;
 use crate::context::ClientContext;
 use crate::logs::LogWatcher;
@@ -98,9 +99,17 @@ fn is_socket(path: &Path) -> bool {
     path.metadata().is_ok_and(|found| found.file_type().is_socket())
 }
 
-/// Returns whether `source` is the path of Docker's socket, and the host has none there.
-fn is_replaced(source: &Path) -> bool {
-    docker_socket::is_socket_path(source) && !is_socket(source)
+fn is_served(client: &ClientContext, task: &Task) -> bool {
+    let node = client.node.borrow();
+    // The servers of 0.1.0 stored a grant for any submitter.
+    docker_socket::is_served_by(&node)
+        || (client.safe_defaults && docker_socket::is_served_to(task, &node))
+}
+
+/// Returns whether `source` is the path of Docker's socket, and the task does not get the host's.
+fn is_replaced(client: &ClientContext, task: &Task, source: &Path) -> bool {
+    docker_socket::is_socket_path(source)
+        && (docker_socket::is_read_only(task) || (is_served(client, task) && !is_socket(source)))
 }
 
 /// Removes the mounts that this API replaces from a task's interpolated `config`, and returns their
@@ -110,28 +119,34 @@ pub(crate) fn take_mounts(
     task_ref: TaskRef<'_>,
     config: &mut Map<String, Value>,
 ) -> Vec<PathBuf> {
-    if client.docker_api.is_none() || !task_ref.task.is_container() {
+    if !task_ref.task.is_container() {
         return Vec::new();
     }
-    docker_socket::take_mounts(config, |source| is_replaced(Path::new(source)))
+    docker_socket::take_mounts(config, |source| {
+        is_replaced(client, task_ref.task, Path::new(source))
+    })
 }
 
 /// Mounts the task's socket at `targets` and in place of host volumes with the path of Docker's
 /// socket.
 pub(crate) fn mount(
     client: &ClientContext,
-    alloc: &Allocation,
+    TaskRef { alloc, task, .. }: TaskRef<'_>,
     targets: Vec<PathBuf>,
     context: &mut TaskContext,
 ) -> Result<(), DriverError> {
-    let Some(api) = &client.docker_api else { return Ok(()) };
-    let volumes = context.mounts.extract_if(.., |mount| is_replaced(&mount.source));
+    let volumes = context.mounts.extract_if(.., |mount| is_replaced(client, task, &mount.source));
     let targets: BTreeSet<PathBuf> = volumes.map(|mount| mount.target).chain(targets).collect();
     if targets.is_empty() {
         return Ok(());
     }
+    if !is_served(client, task) {
+        let reason = "the node does not serve Docker's socket to this task; hint: submit the project \
+                      as root or an Admin, or set `client { docker_api { enabled = true } }`";
+        return Err(DriverError::Start { task: context.task.clone(), reason: reason.to_owned() });
+    }
     let path = context.dirs.private.join(SOCKET_NAME);
-    api.listen(alloc, &path).map_err(|error| DriverError::Start {
+    client.docker_api.listen(alloc, &path).map_err(|error| DriverError::Start {
         task: context.task.clone(),
         reason: format!("failed to create the Docker API socket: {error}"),
     })?;
@@ -141,13 +156,13 @@ pub(crate) fn mount(
     Ok(())
 }
 
-/// Starts serving, if the API is enabled. Call it after the allocations are recovered.
+/// Starts serving. Call it after the allocations are recovered.
 pub(crate) fn spawn(
     client: &Arc<ClientContext>,
     allocs: watch::Receiver<AllocHandles>,
     tasks: &TaskSet,
 ) {
-    let Some(api) = &client.docker_api else { return };
+    let api = &client.docker_api;
     let sockets = api.receiver.lock().unwrap_or_else(PoisonError::into_inner).take();
     let Some(sockets) = sockets else { return };
     let (run, stop) = (run(Arc::clone(client), allocs, sockets, tasks.clone()), tasks.stop_token());
@@ -164,25 +179,36 @@ async fn run(
     tasks: TaskSet,
 ) {
     let (context, recovered) = (Arc::clone(&client), allocs.borrow().clone());
-    let recovery = blocking(move || {
+    let may_have_socket = |runner: &AllocHandle| {
+        let alloc = Arc::clone(&runner.snapshot.borrow().alloc);
+        alloc.group().is_some_and(|group| group.tasks.iter().any(|task| is_served(&client, task)))
+    };
+    let is_needed = recovered.values().any(may_have_socket);
+    let recovery = move || {
         recover(&context, &recovered);
         Ok(())
-    });
-    if let Err(error) = recovery.await {
+    };
+    if is_needed && let Err(error) = blocking(recovery).await {
         tracing::warn!(%error, "failed to restore the Docker API sockets");
     }
+    // A node without a socket needs no watcher.
+    let mut next = sockets.recv().await;
     let watcher = Arc::new(LogWatcher::new());
     let accept = async {
-        while let Some(Socket { listener, path, alloc, namespace }) = sockets.recv().await {
+        while let Some(Socket { listener, path, alloc, namespace }) = next.take() {
             let (client, allocs, stop) = (Arc::clone(&client), allocs.clone(), tasks.stop_token());
             let backend = NodeBackend::new(&client, allocs.clone(), namespace, &watcher);
             tasks.spawn("docker socket", async move {
                 let end = stop.run_until_cancelled(ended(allocs, &alloc)).map(drop);
                 stead_docker::serve(listener, Arc::new(backend), end).await;
-                if let Some(api) = &client.docker_api {
-                    api.bound.lock().unwrap_or_else(PoisonError::into_inner).remove(&path);
-                }
+                client
+                    .docker_api
+                    .bound
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .remove(&path);
             });
+            next = sockets.recv().await;
         }
     };
     tokio::join!(accept, watcher.run());
@@ -201,15 +227,16 @@ async fn ended(mut allocs: watch::Receiver<AllocHandles>, id: &AllocId) {
 
 /// Replaces the sockets of the tasks that a previous agent started. Blocks.
 fn recover(client: &ClientContext, allocs: &AllocHandles) {
-    let Some(api) = &client.docker_api else { return };
+    let api = &client.docker_api;
     for runner in allocs.values() {
         let alloc = Arc::clone(&runner.snapshot.borrow().alloc);
         for (task, runner) in &runner.tasks {
             let path = client.private_dir(&alloc.id).task(task).join(SOCKET_NAME);
             let handle = runner.snapshot.borrow().handle.clone();
             let Some(handle) = handle.filter(|_| is_socket(&path)) else { continue };
-            if let Err(error) =
-                api.listen(&alloc, &path).and_then(|()| handle.remount_socket(&path))
+            if TaskRef::find(&alloc, task).is_ok_and(|it| is_served(client, it.task))
+                && let Err(error) =
+                    api.listen(&alloc, &path).and_then(|()| handle.remount_socket(&path))
             {
                 tracing::warn!(
                     alloc = %alloc.id, task, %error,

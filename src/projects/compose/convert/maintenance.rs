@@ -21,7 +21,7 @@ pub(super) fn meta(
     service: &Service,
     values: &mut Values,
 ) -> Vec<(String, Value)> {
-    let mut meta = Vec::new();
+    let mut meta = Vec::from_iter(super::socket::default_meta(cx, service));
     for (name, extension) in &service.extensions {
         let Some(rest) = name.strip_prefix("x-stead-").filter(|_| name != LOGIN_KEY) else {
             continue;

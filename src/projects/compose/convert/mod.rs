@@ -23,6 +23,8 @@ mod output;
 mod ports;
 mod routes;
 mod services;
+#[doc(hidden)]
+pub mod socket;
 mod task;
 pub(crate) mod user_namespace;
 mod values;

@@ -352,7 +352,7 @@ impl Mounts {
             }
             _ => source.clone(),
         };
-        if is_socket_path(&source) {
+        if is_socket_path(&source) && !super::socket::is_of_host(service) {
             cx.need(service, "client { docker_api { enabled = true } }");
         } else {
             self.need_host(cx, service);

@@ -5,9 +5,9 @@
 use std::borrow::Cow;
 
 use serde_json::{Value, json};
-use stead_model::Job;
 use stead_model::endpoint::ENDPOINT_META;
 use stead_model::isolation::{ISOLATION_META, constraint};
+use stead_model::{Constraint, Job, docker_socket, grant};
 
 use super::{Choices, Error, Request};
 use crate::Project;
@@ -38,9 +38,18 @@ pub(super) fn resolve<'a>(
 pub(super) fn constrain(job: &mut Value, project: &Project) {
     let has_addresses = |group: &Value| group["Meta"][ENDPOINT_META].is_string();
     let needs_addresses = job["TaskGroups"].as_array().into_iter().flatten().any(has_addresses);
-    if choice(project) == Some(true) || needs_addresses {
+    let mut added =
+        Vec::from_iter((choice(project) == Some(true) || needs_addresses).then(constraint));
+    // A node of 0.3.0 mounts the host's Docker socket whenever there is one.
+    if super::decode_job(job)
+        .is_ok_and(|it| super::groups::tasks(&it).any(docker_socket::is_read_only))
+    {
+        let left = format!("${{attr.{}}}", grant::NODE_ATTRIBUTE);
+        added.push(Constraint { left, right: String::new(), operator: "is_set".to_owned() });
+    }
+    if !added.is_empty() {
         let mut all = job["Constraints"].as_array().cloned().unwrap_or_default();
-        all.push(json!(constraint()));
+        all.extend(added.iter().map(|it| json!(it)));
         job["Constraints"] = all.into();
     }
 }

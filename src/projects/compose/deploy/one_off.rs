@@ -18,7 +18,7 @@ use super::node::Cluster;
 use super::remembered::read_job;
 use super::{Api, Error, Plan, Request, isolation, remove_variables, user_namespace};
 use crate::convert::network::{self, Mode};
-use crate::convert::{Options, anonymous_volumes, mounts};
+use crate::convert::{Options, anonymous_volumes, mounts, socket};
 use crate::project::{Deploy, MountKind, Service, Text, Volume};
 use crate::{Loaded, Project};
 
@@ -78,6 +78,7 @@ pub async fn plan<A: Api>(
         own.domainname.clone_from(&owner.domainname);
     }
     user_namespace::inherit(&mut derived.project, stored);
+    socket::inherit(&mut derived.project, stored);
     if let Some(own) = derived.project.services.first_mut()
         && stored.is_some_and(|job| user_namespace::has_exempt_peer(job, &service.name))
     {
@@ -111,7 +112,7 @@ fn derive(project: &Project, one_off: &OneOff) -> Project {
     };
     // It gets no routes, backups or image updates.
     service.labels.retain(|key, _| !key.starts_with("traefik.") && !key.starts_with("stead"));
-    service.extensions.retain(|key, _| !key.starts_with("x-"));
+    service.extensions.retain(|key, _| !key.starts_with("x-") || key == socket::KEY);
     for (owner, mut mount) in mounts::collect(project, &one_off.service) {
         let alone = Service {
             name: owner.name.clone(),

@@ -129,6 +129,7 @@ async fn derive<A: Api>(
     }
     let support = user_namespace::read(&api, options.node.as_deref()).await?;
     user_namespace::resolve(&mut completed, old, support.as_ref());
+    convert::socket::inherit(&mut completed, old);
     let (project, mut conversion) = (&completed, converted(loaded, &completed, &options)?);
     let unencrypted =
         super::literals::hide(&api, project, &options, &stored, changed, &mut conversion).await?;

@@ -261,6 +261,7 @@ pub(super) const SERVICE: Shape = Object(&[
     key("x-stead-image-volumes", Text),
     key("x-stead-login", Text),
     key("x-stead-sleep", Text),
+    key("x-stead-docker-socket", Text),
     key("x-stead-snapshot-exclude", TEXT_OR_LIST),
 ]);
 

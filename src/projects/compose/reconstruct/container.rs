@@ -26,7 +26,8 @@ const RENAMED_KEYS: [(&str, &str); 12] = [
     ("cpuset", "cpuset_cpus"),
 ];
 /// Starts of the `meta` keys that come from `x-stead-…`.
-const EXTENSIONS: [&str; 5] = [
+const EXTENSIONS: [&str; 6] = [
+    job_meta::DOCKER_SOCKET_META,
     job_meta::BACKUP_META,
     job_meta::UPDATE_META,
     "stead_snapshot",
