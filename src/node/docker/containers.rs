@@ -9,16 +9,16 @@ use crate::error::ApiError;
 use crate::filters::Filters;
 use crate::query::{Query, seconds};
 use crate::resources::{has_image, network_id};
-use crate::types::{Container, Health, Mount, Port, Spec, State};
+use crate::types::{Health, Listed, Mount, Port, Spec, State};
 
 const FILTERS: &str = "ancestor before expose exited health id is-task isolation label name network \
                        publish since status volume";
 
 /// Finds a container by its ID, its name, a unique ID prefix or a unique hostname. Programs inspect
 /// their hostname to find their own container.
-pub(crate) fn find<'a>(all: &'a [Container], name: &str) -> Result<&'a Container, ApiError> {
+pub(crate) fn find<'a>(all: &'a [Listed], name: &str) -> Result<&'a Listed, ApiError> {
     let name = name.trim_start_matches('/');
-    let matching = |accepts: &dyn Fn(&Container) -> bool| -> Vec<&'a Container> {
+    let matching = |accepts: &dyn Fn(&Listed) -> bool| -> Vec<&'a Listed> {
         all.iter().filter(|container| !name.is_empty() && accepts(container)).collect()
     };
     if let Some(found) = all.iter().find(|one| one.spec.id == name || one.spec.name == name) {
@@ -36,7 +36,7 @@ pub(crate) fn find<'a>(all: &'a [Container], name: &str) -> Result<&'a Container
 }
 
 /// `GET /containers/json`, newest first. `now` is in Unix nanoseconds.
-pub(crate) fn list(all: &[Container], query: &Query, now: i64) -> Result<Value, ApiError> {
+pub(crate) fn list(all: &[Listed], query: &Query, now: i64) -> Result<Value, ApiError> {
     let filters = Filters::parse(query, FILTERS)?;
     let limit = query.text("limit").parse::<usize>().ok().filter(|limit| *limit > 0);
     let created = |filter: &str| {
@@ -46,7 +46,7 @@ pub(crate) fn list(all: &[Container], query: &Query, now: i64) -> Result<Value, 
     let (before, since) = (created("before")?, created("since")?);
     let shows_exited =
         query.is_set("all") || limit.is_some() || !filters.values("status").is_empty();
-    let mut shown: Vec<&Container> = all
+    let mut shown: Vec<&Listed> = all
         .iter()
         .filter(|one| shows_exited || one.state != State::Exited)
         .filter(|one| before.is_none_or(|time| one.spec.created < time))
@@ -58,12 +58,13 @@ pub(crate) fn list(all: &[Container], query: &Query, now: i64) -> Result<Value, 
     Ok(shown.into_iter().map(|one| summary(one, Timestamp(now))).collect())
 }
 
-fn passes(container: &Container, filters: &Filters) -> bool {
+fn passes(container: &Listed, filters: &Filters) -> bool {
     let spec = &*container.spec;
     let has_exit_code =
         |code: &str| container.state == State::Exited && code == container.exit_code.to_string();
-    let is_network =
-        |name: &str| name == spec.network.name || name == network_id(&spec.network.name);
+    let is_network = |name: &str| {
+        container.networks.iter().any(|it| name == it.name || name == network_id(&it.name))
+    };
     let is_mounted =
         |name: &str| spec.mounts.iter().any(|it| it.source == name || it.target == name);
     let exposes = |range: &str| spec.ports.iter().any(|port| is_in(range, port.number, port));
@@ -95,7 +96,7 @@ fn is_in(range: &str, number: u16, port: &Port) -> bool {
         && bounds.is_some_and(|(first, last)| (first..=last).contains(&number))
 }
 
-fn summary(container: &Container, now: Timestamp) -> Value {
+fn summary(container: &Listed, now: Timestamp) -> Value {
     let spec = &*container.spec;
     let port = |port: &Port| {
         let mut entry = json!({ "PrivatePort": port.number, "Type": port.protocol });
@@ -125,7 +126,7 @@ fn summary(container: &Container, now: Timestamp) -> Value {
 }
 
 /// `GET /containers/{id}/json`. `Tty` is always false, because logs are always multiplexed.
-pub(crate) fn inspect(container: &Container) -> Value {
+pub(crate) fn inspect(container: &Listed) -> Value {
     let spec = &*container.spec;
     let words = command_line(spec);
     let (mut exposed, mut ports, mut bindings) = (Map::new(), Map::new(), Map::new());
@@ -174,7 +175,7 @@ pub(crate) fn inspect(container: &Container) -> Value {
     })
 }
 
-fn state(container: &Container) -> Value {
+fn state(container: &Listed) -> Value {
     let mut state = json!({
         "Status": container.state.as_str(),
         "Running": container.state == State::Running,
@@ -202,17 +203,19 @@ fn command_line(spec: &Spec) -> Vec<&str> {
     spec.entrypoint.iter().chain(&spec.command).map(String::as_str).collect()
 }
 
-fn networks(container: &Container) -> Value {
-    let network = &container.spec.network;
+fn networks(container: &Listed) -> Value {
     let while_running = |text| if container.state == State::Running { text } else { "" };
-    let endpoint = json!({
-        "NetworkID": network_id(&network.name),
-        "IPAddress": while_running(network.address.as_str()),
-        "IPPrefixLen": network.prefix_len,
-        "Gateway": while_running(network.gateway.as_str()),
-        "GlobalIPv6Address": while_running(network.address_v6.as_str()),
+    let endpoints = container.networks.iter().map(|network| {
+        let endpoint = json!({
+            "NetworkID": network_id(&network.name),
+            "IPAddress": while_running(network.address.as_str()),
+            "IPPrefixLen": network.prefix_len,
+            "Gateway": while_running(network.gateway.as_str()),
+            "GlobalIPv6Address": while_running(network.address_v6.as_str()),
+        });
+        (network.name.clone(), endpoint)
     });
-    Value::Object(Map::from_iter([(network.name.clone(), endpoint)]))
+    endpoints.collect()
 }
 
 fn mount(mount: &Mount) -> Value {
@@ -227,7 +230,7 @@ fn mount(mount: &Mount) -> Value {
 }
 
 /// Returns the status column of `docker ps`, which some clients parse.
-fn status(container: &Container, now: Timestamp) -> String {
+fn status(container: &Listed, now: Timestamp) -> String {
     let since = |time: Timestamp| rough_duration(seconds(now) - seconds(time));
     let (code, health) = (container.exit_code, container.health);
     match (container.state, health) {

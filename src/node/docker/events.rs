@@ -14,7 +14,7 @@ use crate::error::ApiError;
 use crate::filters::Filters;
 use crate::query::{Query, seconds};
 use crate::resources::has_image;
-use crate::types::{Action, Container, Event, Health, Spec};
+use crate::types::{Action, Container, Event, Health, Spec, State};
 
 /// Those after `type` select other objects than containers.
 const FILTERS: &str = "container event image label scope type config daemon network node plugin secret service volume";
@@ -60,8 +60,14 @@ impl Subscription {
                 found.push((now, event, &container.spec));
             }
         }
-        let destroyed = Event { time: now, action: Action::Destroy };
-        found.extend(known.values().map(|removed| (now, destroyed, &*removed.spec)));
+        for removed in known.values() {
+            // Proxies drop a backend at `die`, and ignore `destroy`.
+            let exit = [Action::Die(0), Action::Stop]
+                .into_iter()
+                .filter(|_| removed.state == State::Running);
+            let events = exit.chain([Action::Destroy]).map(|action| Event { time: now, action });
+            found.extend(events.map(|event| (now, event, &*removed.spec)));
+        }
         found.sort_by_key(|(time, ..)| *time);
         let shown = found.into_iter().filter(|(_, event, spec)| self.passes(*event, spec));
         let messages = shown.map(|(_, event, spec)| encode(event, spec)).collect();

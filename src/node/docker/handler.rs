@@ -20,7 +20,7 @@ use crate::error::ApiError;
 use crate::events::Subscription;
 use crate::query::Query;
 use crate::route::{self, Route};
-use crate::types::{Container, Spec, Usage};
+use crate::types::{Listed, Spec, Usage};
 use crate::{Backend, blocking, containers, logs, resources, stats, system};
 
 /// Time between two samples of a container's usage, as in Docker.
@@ -110,16 +110,23 @@ async fn dispatch(backend: Shared, route: Route, query: Query) -> Result<Respons
 /// Runs `work` with the current containers on the blocking pool.
 async fn with_containers<T: Send + 'static>(
     backend: &Shared,
-    work: impl FnOnce(Vec<Container>) -> Result<T, ApiError> + Send + 'static,
+    work: impl FnOnce(Vec<Listed>) -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
     let backend = Arc::clone(backend);
-    let result = blocking(move || Ok(work(backend.containers()))).await;
+    let result = blocking(move || {
+        let listed = |container: crate::Container| Listed {
+            networks: backend.networks(&container.spec),
+            container,
+        };
+        Ok(work(backend.containers().into_iter().map(listed).collect()))
+    })
+    .await;
     result.map_err(|error| ApiError::Internal(error.to_string()))?
 }
 
 async fn document(
     backend: &Shared,
-    describe: impl FnOnce(&[Container]) -> Result<Value, ApiError> + Send + 'static,
+    describe: impl FnOnce(&[Listed]) -> Result<Value, ApiError> + Send + 'static,
 ) -> Result<Response<Body>, ApiError> {
     let bytes = with_containers(backend, move |all| Ok(line(&describe(&all)?))).await?;
     Ok(complete(JSON, bytes))
@@ -178,6 +185,7 @@ async fn next_events(
     mut subscription: Subscription,
 ) -> Result<(Vec<u8>, Subscription), ApiError> {
     with_containers(backend, move |all| {
+        let all = all.into_iter().map(|it| it.container).collect();
         let bytes = subscription.update(all, now()).iter().flat_map(line).collect();
         Ok((bytes, subscription))
     })

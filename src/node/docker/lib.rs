@@ -62,6 +62,12 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns the containers that the socket's task may see. May block.
     fn containers(&self) -> Vec<Container>;
 
+    /// Returns all networks of a container, including that of its description.
+    #[doc(hidden)]
+    fn networks(&self, container: &Spec) -> Vec<Network> {
+        vec![container.network.clone()]
+    }
+
     /// Returns a future that completes once the containers may have changed since this call.
     fn changed(&self) -> BoxFuture<'static, ()>;
 

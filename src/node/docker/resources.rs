@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
+use stead_model::endpoint::IpNet;
 use stead_model::glob;
 
 use crate::error::ApiError;
 use crate::filters::Filters;
 use crate::query::{Query, seconds};
-use crate::types::{Container, Host, Image, Spec, State};
+use crate::types::{Host, Image, Listed, Spec, State};
 
 /// Returns whether `name` is a name or an ID prefix of the container's image.
 pub(crate) fn has_image(spec: &Spec, name: &str) -> bool {
@@ -28,7 +29,7 @@ pub(crate) fn has_image(spec: &Spec, name: &str) -> bool {
 }
 
 /// Returns each image with the names of all its users, and their number.
-pub(crate) fn used_images(all: &[Container]) -> Vec<(Image, usize)> {
+pub(crate) fn used_images(all: &[Listed]) -> Vec<(Image, usize)> {
     let mut images: BTreeMap<&str, (Image, usize)> = BTreeMap::new();
     for image in all.iter().filter_map(|container| container.spec.image.as_ref()) {
         let (merged, users) = images.entry(&image.id).or_insert_with(|| (image.clone(), 0));
@@ -45,7 +46,7 @@ pub(crate) fn used_images(all: &[Container]) -> Vec<(Image, usize)> {
 }
 
 /// `GET /images/json`.
-pub(crate) fn images(all: &[Container], query: &Query) -> Result<Value, ApiError> {
+pub(crate) fn images(all: &[Listed], query: &Query) -> Result<Value, ApiError> {
     let filters = Filters::parse(query, "dangling label reference")?;
     let passes = |image: &Image| {
         let is_named = |pattern: &str| {
@@ -69,7 +70,7 @@ pub(crate) fn images(all: &[Container], query: &Query) -> Result<Value, ApiError
 }
 
 /// `GET /images/{name}/json`.
-pub(crate) fn image(all: &[Container], name: &str) -> Result<Value, ApiError> {
+pub(crate) fn image(all: &[Listed], name: &str) -> Result<Value, ApiError> {
     let users = all.iter().filter(|container| has_image(&container.spec, name));
     let candidates = users.filter_map(|container| container.spec.image.as_ref());
     let image = candidates.max_by_key(|image| image.stored);
@@ -87,8 +88,8 @@ pub(crate) fn network_id(name: &str) -> String {
     format!("{:x}", Sha256::digest(name))
 }
 
-fn network_names(all: &[Container]) -> BTreeSet<&str> {
-    let used = all.iter().map(|container| container.spec.network.name.as_str());
+fn network_names(all: &[Listed]) -> BTreeSet<&str> {
+    let used = all.iter().flat_map(|container| &container.networks).map(|it| it.name.as_str());
     used.chain(["bridge", "host", "none"]).collect()
 }
 
@@ -101,10 +102,13 @@ fn network_driver(name: &str) -> &'static str {
     }
 }
 
-fn describe_network(name: &str, host: &Host) -> Value {
+fn describe_network(all: &[Listed], name: &str, host: &Host) -> Value {
     let driver = network_driver(name);
-    let has_subnet = driver == "bridge" && !host.subnet.is_empty();
-    let subnets = Vec::from_iter(has_subnet.then(|| json!({ "Subnet": host.subnet })));
+    let mut members = all.iter().filter_map(|container| container.network(name));
+    let own = members.find_map(|it| IpNet::new(it.gateway.parse().ok()?, it.prefix_len).ok());
+    let subnet = own.map_or_else(|| host.subnet.clone(), |it| it.trunc().to_string());
+    let has_subnet = driver == "bridge" && !subnet.is_empty();
+    let subnets = Vec::from_iter(has_subnet.then(|| json!({ "Subnet": subnet })));
     json!({
         "Name": name, "Id": network_id(name), "Scope": "local", "Driver": driver,
         "IPAM": { "Driver": "default", "Config": subnets }, "Internal": false,
@@ -113,7 +117,7 @@ fn describe_network(name: &str, host: &Host) -> Value {
 }
 
 /// `GET /networks`.
-pub(crate) fn networks(all: &[Container], host: &Host, query: &Query) -> Result<Value, ApiError> {
+pub(crate) fn networks(all: &[Listed], host: &Host, query: &Query) -> Result<Value, ApiError> {
     let filters = Filters::parse(query, "driver id label name scope type")?;
     let passes = |name: &&str| {
         let kind = if matches!(*name, "bridge" | "host" | "none") { "builtin" } else { "custom" };
@@ -125,31 +129,30 @@ pub(crate) fn networks(all: &[Container], host: &Host, query: &Query) -> Result<
             && filters.allows("type", kind)
     };
     let shown = network_names(all).into_iter().filter(passes);
-    Ok(shown.map(|name| describe_network(name, host)).collect())
+    Ok(shown.map(|name| describe_network(all, name, host)).collect())
 }
 
 /// `GET /networks/{id}`.
-pub(crate) fn network(all: &[Container], host: &Host, wanted: &str) -> Result<Value, ApiError> {
+pub(crate) fn network(all: &[Listed], host: &Host, wanted: &str) -> Result<Value, ApiError> {
     let names = network_names(all);
     let by_id = || names.iter().find(|name| network_id(name).starts_with(wanted));
     let name =
         *names.get(wanted).or_else(by_id).ok_or_else(|| ApiError::NoNetwork(wanted.into()))?;
-    let member = |container: &Container| {
-        let (spec, network) = (&container.spec, &container.spec.network);
+    let member = |container: &Listed| {
+        let (spec, network) = (&container.spec, container.network(name)?);
         let address = match network.address.as_str() {
             "" => String::new(),
             address => format!("{address}/{}", network.prefix_len),
         };
-        (spec.id.clone(), json!({ "Name": spec.name, "IPv4Address": address }))
+        Some((spec.id.clone(), json!({ "Name": spec.name, "IPv4Address": address })))
     };
-    let members =
-        all.iter().filter(|one| one.state == State::Running && one.spec.network.name == name);
-    let mut network = describe_network(name, host);
-    network["Containers"] = Value::Object(members.map(member).collect::<Map<_, _>>());
+    let members = all.iter().filter(|one| one.state == State::Running);
+    let mut network = describe_network(all, name, host);
+    network["Containers"] = Value::Object(members.filter_map(member).collect::<Map<_, _>>());
     Ok(network)
 }
 
-fn volume_names(all: &[Container]) -> BTreeSet<&str> {
+fn volume_names(all: &[Listed]) -> BTreeSet<&str> {
     let mounts = all.iter().flat_map(|container| &container.spec.mounts);
     let named = mounts.filter(|mount| mount.kind == "volume" && !mount.source.is_empty());
     named.map(|mount| mount.source.as_str()).collect()
@@ -160,7 +163,7 @@ fn describe_volume(name: &str) -> Value {
 }
 
 /// `GET /volumes`.
-pub(crate) fn volumes(all: &[Container], query: &Query) -> Result<Value, ApiError> {
+pub(crate) fn volumes(all: &[Listed], query: &Query) -> Result<Value, ApiError> {
     let filters = Filters::parse(query, "dangling driver label name")?;
     let allows_any = filters.allows_labels(&BTreeMap::new())
         && filters.allows("driver", "local")
@@ -171,13 +174,13 @@ pub(crate) fn volumes(all: &[Container], query: &Query) -> Result<Value, ApiErro
 }
 
 /// `GET /volumes/{name}`.
-pub(crate) fn volume(all: &[Container], name: &str) -> Result<Value, ApiError> {
+pub(crate) fn volume(all: &[Listed], name: &str) -> Result<Value, ApiError> {
     let found = volume_names(all).contains(name).then(|| describe_volume(name));
     found.ok_or_else(|| ApiError::NoSuch("volume", name.to_owned()))
 }
 
 /// `GET /system/df`. Volumes and writable layers are not measured.
-pub(crate) fn disk_usage(all: &[Container], now: i64) -> Result<Value, ApiError> {
+pub(crate) fn disk_usage(all: &[Listed], now: i64) -> Result<Value, ApiError> {
     let query = Query::parse("all=1");
     let volume = |name: &str| {
         let users =

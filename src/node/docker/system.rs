@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use stead_model::Timestamp;
 
 use crate::resources::used_images;
-use crate::types::{Container, Host, State};
+use crate::types::{Host, Listed, State};
 
 /// Newest API version that clients negotiate.
 pub(crate) const API_VERSION: &str = "1.47";
@@ -25,7 +25,7 @@ pub(crate) fn version(host: &Host) -> Value {
     version
 }
 
-pub(crate) fn info(host: &Host, all: &[Container], now: Timestamp) -> Value {
+pub(crate) fn info(host: &Host, all: &[Listed], now: Timestamp) -> Value {
     let running = all.iter().filter(|container| container.state == State::Running).count();
     json!({
         "ID": host.id,

@@ -11,7 +11,7 @@ use crate::error::ApiError;
 use crate::events::Subscription;
 use crate::query::Query;
 use crate::route::{self, Route};
-use crate::types::{Action, Container, Event, Health, LogLine, Port, Spec, State};
+use crate::types::{Action, Container, Event, Health, Listed, LogLine, Port, Spec, State};
 use crate::{containers, logs};
 
 fn container(id: &str, name: &str, created: i64, state: State) -> Container {
@@ -27,12 +27,13 @@ fn container(id: &str, name: &str, created: i64, state: State) -> Container {
     Container { spec: Arc::new(spec), state, ..Container::default() }
 }
 
-fn three() -> Vec<Container> {
-    vec![
+fn three() -> [Listed; 3] {
+    [
         container("aa1", "web", 1, State::Running),
         container("aa2", "db", 2, State::Restarting),
         container("bb1", "web-old", 3, State::Exited),
     ]
+    .map(|container| Listed { container, networks: Vec::new() })
 }
 
 fn strings(items: &[Value], field: &str) -> String {
@@ -116,7 +117,7 @@ fn each_event_is_reported_once() {
     web.health = Some(Health::Healthy);
     assert_eq!(update(&[&web]), "die start health_status: healthy");
     assert_eq!(update(&[&web]), "");
-    assert_eq!(update(&[]), "destroy");
+    assert_eq!(update(&[]), "die stop destroy");
     let events = vec![event(5, Action::Start), event(4, Action::Die(0))];
     assert_eq!(update(&[&Container { events, health: None, ..web.clone() }]), "start die");
 

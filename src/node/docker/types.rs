@@ -221,3 +221,24 @@ pub struct LogLine {
     /// Includes the line break.
     pub data: Vec<u8>,
 }
+
+/// A container with all its networks.
+#[derive(Debug, Clone)]
+pub(crate) struct Listed {
+    pub container: Container,
+    pub networks: Vec<Network>,
+}
+
+impl Listed {
+    pub(crate) fn network(&self, name: &str) -> Option<&Network> {
+        self.networks.iter().find(|network| network.name == name)
+    }
+}
+
+impl std::ops::Deref for Listed {
+    type Target = Container;
+
+    fn deref(&self) -> &Container {
+        &self.container
+    }
+}

@@ -227,3 +227,10 @@ fn docker_cli_and_traefik_read_the_tasks_across_an_agent_restart() {
 fn a_plan_describes_the_socket_that_the_service_gets() {
     crate::scripts::scenario("it/docker_api/statement");
 }
+
+#[test]
+fn traefik_routes_to_another_project_across_restarts() {
+    if conda_program("traefik").is_some() {
+        crate::scripts::scenario("it/docker_api/projects");
+    }
+}

@@ -263,7 +263,9 @@ fn state(alloc: &Allocation, task: &TaskState) -> State {
     }
 }
 
-fn labels(job: &Job, task: &Task, replica: u64, written: &[Value]) -> BTreeMap<String, String> {
+/// Returns the `written` labels of a container and Compose's. `replica` counts from 1.
+#[doc(hidden)]
+pub fn labels(job: &Job, task: &Task, replica: u64, written: &[Value]) -> BTreeMap<String, String> {
     let compose = [
         ("project", job_meta::project(job).text.unwrap_or(&job.id).to_owned()),
         ("project.working_dir", project::directory(job).unwrap_or_default().to_owned()),

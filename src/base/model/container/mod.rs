@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::list::{Container, Event, Health, State, id, list};
+pub use self::list::{Container, Event, Health, State, id, labels, list};
 pub use self::record::{Hook, Record, push_event};
 use crate::allocation::TaskPhase;
 pub use crate::job_meta::{

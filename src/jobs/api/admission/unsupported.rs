@@ -327,11 +327,11 @@ fn unsupported_in_task(job: &Job, task: &Task) -> Vec<&'static str> {
 }
 
 /// Returns whether `config` references a secret outside `auth` and mount options, where process
-/// listings could expose it. A project may also reference one in its command.
+/// listings could expose it. A project may also reference one in its command and labels.
 fn exposes_secrets(job: &Job, task: &Task) -> bool {
     let mut config = task.config.clone().unwrap_or_default();
     if project::is_project(job) {
-        config.retain(|key, _| !project::COMMAND_KEYS.contains(&key.as_str()));
+        config.retain(|key, _| key != "labels" && !project::COMMAND_KEYS.contains(&key.as_str()));
     }
     for options in mount_options_mut(&mut config) {
         *options = Value::Null;

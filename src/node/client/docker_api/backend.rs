@@ -1,18 +1,20 @@
 //! The node as one socket sees it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::{self, BoxFuture};
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
-use stead_docker::{Backend, Container, Host, LogLine, LogQuery, Spec, Usage};
+use stead_docker::{Backend, Container, Host, LogLine, LogQuery, Network, Spec, State, Usage};
 use stead_driver::TaskHandle;
-use stead_model::{Allocation, Index, Timestamp};
+use stead_model::allocation::TaskPhase;
+use stead_model::container::{Hold, keeps_containers};
+use stead_model::{Allocation, Index, JobKey, TaskState, Timestamp};
 use tokio::sync::watch;
 
-use super::{describe, status, usage};
+use super::{describe, project, status, usage};
 use crate::alloc::dir::AllocDir;
 use crate::alloc::handle::AllocHandle;
 use crate::bridge_subnet;
@@ -26,11 +28,19 @@ type Version = (Index, Timestamp, bool);
 /// Descriptions by allocation ID and task name.
 type Specs = BTreeMap<(String, String), (Version, Arc<Spec>)>;
 
+/// The part of the node that a socket shows.
+#[derive(Debug)]
+pub(super) struct Scope {
+    /// The visible namespace, or `None` for all.
+    pub namespace: Option<String>,
+    /// The job whose labels have their secret values, or `None` for all.
+    pub values_of: Option<JobKey>,
+}
+
 pub(super) struct NodeBackend {
     client: Arc<ClientContext>,
     allocs: watch::Receiver<AllocHandles>,
-    /// The visible namespace, or `None` for all.
-    namespace: Option<String>,
+    scope: Scope,
     watcher: Arc<LogWatcher>,
     /// The descriptions of the previous list.
     specs: Mutex<Specs>,
@@ -40,17 +50,18 @@ impl NodeBackend {
     pub(super) fn new(
         client: &Arc<ClientContext>,
         allocs: watch::Receiver<AllocHandles>,
-        namespace: Option<String>,
+        scope: Scope,
         watcher: &Arc<LogWatcher>,
     ) -> Self {
         let (client, watcher) = (Arc::clone(client), Arc::clone(watcher));
-        Self { client, allocs, namespace, watcher, specs: Mutex::default() }
+        Self { client, allocs, scope, watcher, specs: Mutex::default() }
     }
 
     fn visible(&self) -> Vec<(Arc<Allocation>, AllocHandle)> {
         let visible = |runner: &AllocHandle| {
             let alloc = Arc::clone(&runner.snapshot.borrow().alloc);
-            let is_visible = self.namespace.as_ref().is_none_or(|own| *own == alloc.namespace);
+            let is_visible =
+                self.scope.namespace.as_ref().is_none_or(|own| *own == alloc.namespace);
             is_visible.then(|| (alloc, runner.clone()))
         };
         let allocs = self.allocs.borrow().clone();
@@ -60,6 +71,12 @@ impl NodeBackend {
     fn task(&self, container: &Spec) -> Option<TaskRunnerHandle> {
         self.allocs.borrow().get(container.alloc_id.as_str())?.tasks.get(&container.task).cloned()
     }
+}
+
+/// Whether Compose would have deleted the container, by `rm`, `down` or an update.
+fn is_removed(alloc: &Allocation, task: &TaskState) -> bool {
+    Hold::of(task) == Some(Hold::Removed)
+        || (alloc.is_server_terminal() && task.state == TaskPhase::Dead && keeps_containers(alloc))
 }
 
 /// Returns a future that completes at the channel's next value.
@@ -94,10 +111,12 @@ impl Backend for NodeBackend {
         let mut specs = self.specs.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut previous, mut containers) = (std::mem::take(&mut *specs), Vec::new());
         for (alloc, runner) in self.visible() {
-            let checks = Arc::clone(&runner.snapshot.borrow().checks);
             for (name, task) in &runner.tasks {
                 let snapshot = task.snapshot.borrow().clone();
-                if snapshot.state.started_at.is_never() || crate::task::built_in::is(&alloc, name) {
+                if snapshot.state.started_at.is_never()
+                    || crate::task::built_in::is(&alloc, name)
+                    || is_removed(&alloc, &snapshot.state)
+                {
                     continue;
                 }
                 let sandbox = Arc::clone(&task.sandbox.borrow());
@@ -109,25 +128,42 @@ impl Backend for NodeBackend {
                     |(old, _): &(Version, _)| *old == version || snapshot.handle.is_none();
                 let cached = previous.remove(&key).filter(is_valid);
                 let described = cached.or_else(|| {
-                    let spec =
-                        describe::spec(&self.client, &alloc, name, &sandbox, snapshot.image)?;
+                    let mut spec = describe::spec(&self.client, &alloc, name, &sandbox, &snapshot)?;
+                    if self.scope.values_of.as_ref().is_none_or(|own| *own == alloc.job_key()) {
+                        let private = self.client.private_dir(&alloc.id).task(name);
+                        spec.labels.extend(project::stored_labels(&private));
+                    }
                     Some((version, Arc::new(spec)))
                 });
                 let Some((version, spec)) = described else { continue };
-                let is_main = alloc
-                    .group()
-                    .and_then(|it| it.task(name))
-                    .is_some_and(stead_model::Task::is_main);
-                let own = checks
-                    .values()
-                    .filter(|it| it.task == *name || (it.task.is_empty() && is_main));
+                let health = status::health(&runner.snapshot.borrow(), name);
                 let process = snapshot.handle.as_ref().and_then(TaskHandle::process);
                 let pid = process.map_or(0, |process| process.pid);
-                containers.push(status::container(Arc::clone(&spec), &snapshot.state, own, pid));
+                containers.push((
+                    alloc.job_id.clone(),
+                    alloc.namespace.clone(),
+                    status::container(Arc::clone(&spec), &snapshot.state, health, pid),
+                ));
                 specs.insert(key, (version, spec));
             }
         }
-        containers
+        // A name has one container, so a successor appears once its predecessor has exited. Traefik
+        // drops a router that two containers define differently.
+        containers.sort_by_key(|(.., it)| (it.state != State::Running, it.spec.created));
+        let mut names = BTreeSet::new();
+        let first = |(job, namespace, it): (_, _, Container)| {
+            names.insert((job, namespace, it.spec.name.clone())).then_some(it)
+        };
+        containers.into_iter().filter_map(first).collect()
+    }
+
+    fn networks(&self, container: &Spec) -> Vec<Network> {
+        let alloc = self
+            .allocs
+            .borrow()
+            .get(container.alloc_id.as_str())
+            .map(|runner| Arc::clone(&runner.snapshot.borrow().alloc));
+        alloc.map(|it| project::networks(&self.client, &it, &container.network)).unwrap_or_default()
     }
 
     fn changed(&self) -> BoxFuture<'static, ()> {

@@ -12,6 +12,7 @@ use stead_docker::{Image, Mount, Network, Port, Spec};
 use stead_image::{Digest, ImageConfig, Reference, Store};
 use stead_model::allocation::AllocNetworkStatus;
 use stead_model::bind_mount::{is_read_only, items, mount_type};
+use stead_model::project::is_project;
 use stead_model::task_network::{NetworkMode, TaskNetwork};
 use stead_model::{Allocation, Node, Task, Timestamp};
 
@@ -19,6 +20,7 @@ use crate::alloc::dir::AllocDir;
 use crate::bridge_subnet;
 use crate::context::ClientContext;
 use crate::task::env::{self, Dirs, EnvInputs};
+use crate::task::handle::TaskSnapshot;
 use crate::task::interpolate::Interpolator;
 use crate::task::prepare::{self, TaskRef, TaskSandbox};
 use crate::workload::TaskCredentials;
@@ -31,11 +33,13 @@ pub(super) fn spec(
     alloc: &Allocation,
     name: &str,
     sandbox: &TaskSandbox,
-    image: Option<Digest>,
+    snapshot: &TaskSnapshot,
 ) -> Option<Spec> {
     let task_ref = TaskRef::find(alloc, name).ok()?;
     let (task, node) = (task_ref.task, Arc::clone(&client.node.borrow()));
-    let env = public_env(client, task_ref, &node, sandbox.status.as_ref());
+    // After a restart of the agent, a proxy may list a running task before its network is recovered.
+    let status = sandbox.status.as_ref().or(alloc.network_status.as_ref());
+    let env = public_env(client, task_ref, &node, status);
     let interpolator = Interpolator { node: &node, region: &client.settings.region, env: &env };
     let config = task.config.as_ref().map(|it| interpolator.fill_map(it)).unwrap_or_default();
     let image_name = if task.is_container() {
@@ -43,19 +47,19 @@ pub(super) fn spec(
     } else {
         format!("localhost/{}", task.driver)
     };
-    let stored = client.images.as_ref().zip(image);
+    let stored = client.images.as_ref().zip(snapshot.image);
     let stored = stored.and_then(|(store, id)| stored_image(store, id, &image_name));
     let (image, defaults) =
         stored.unwrap_or_else(|| (empty_image(&image_name, alloc), Arc::default()));
     let (entrypoint, command) = command_line(&config, &defaults);
-    let network = network(task_ref, &node, sandbox.status.as_ref());
+    let network = network(task_ref, &node, status);
     let resources = alloc.allocated_resources.tasks.get(name);
     let limited = resources.filter(|it| it.memory.memory_max_mb >= 0);
     let memory_mb = limited.map_or(0, |it| it.memory.memory_max_mb.max(it.memory.memory_mb));
     let user = Some(interpolator.fill(&task.user)).filter(|user| !user.is_empty());
     let work_dir =
         ["work_dir", "working_dir", "cwd"].into_iter().find_map(|key| text(&config, key));
-    Some(Spec {
+    let mut spec = Spec {
         id: Digest::of(format!("{}/{name}", alloc.id).as_bytes()).hex(),
         name: format!("{name}-{}", alloc.id),
         alloc_id: alloc.id.to_string(),
@@ -75,7 +79,11 @@ pub(super) fn spec(
         is_privileged: config.get("privileged").is_some_and(|flag| *flag == true),
         memory_limit_bytes: u64::try_from(memory_mb).unwrap_or(0).saturating_mul(1 << 20),
         cpu_shares: resources.and_then(|it| u64::try_from(it.cpu.cpu_shares).ok()).unwrap_or(0),
-    })
+    };
+    if is_project(task_ref.job) {
+        super::project::complete(client, task_ref, &snapshot.state, &mut spec);
+    }
+    Some(spec)
 }
 
 /// Returns the variables that Nomad computes, without tokens. None comes from the job's `env`, a
@@ -108,16 +116,16 @@ fn text<'a>(config: &'a Config, key: &str) -> Option<&'a str> {
     config.get(key)?.as_str().filter(|text| !text.is_empty())
 }
 
-fn scalar(value: &Value) -> String {
+pub(super) fn scalar(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn strings(config: &Config, key: &str) -> Vec<String> {
+pub(super) fn strings(config: &Config, key: &str) -> Vec<String> {
     items(config, key).iter().map(scalar).collect()
 }
 
 /// Returns the entries of a map, which a job may write as several blocks.
-fn entries<'a>(config: &'a Config, key: &str) -> Vec<(&'a String, &'a Value)> {
+pub(super) fn entries<'a>(config: &'a Config, key: &str) -> Vec<(&'a String, &'a Value)> {
     items(config, key).iter().filter_map(Value::as_object).flatten().collect()
 }
 
@@ -256,14 +264,22 @@ fn ports(task_ref: TaskRef<'_>, config: &Config, image: &ImageConfig) -> Vec<Por
             published: Some((port.host_ip.clone(), port.value)),
         }));
     }
+    if is_project(task_ref.job) {
+        ports = super::project::ports(task_ref);
+    }
     for exposed in &image.exposed_ports {
         let (number, protocol) = exposed.split_once('/').unwrap_or((exposed, "tcp"));
         let Ok(number) = number.parse::<u16>() else { continue };
-        if !ports.iter().any(|port| port.number == number && port.protocol == protocol) {
-            ports.push(Port { number, protocol: protocol.to_owned(), published: None });
-        }
+        expose(&mut ports, number, protocol);
     }
     ports
+}
+
+/// Adds an unpublished port, unless it is listed.
+pub(super) fn expose(ports: &mut Vec<Port>, number: u16, protocol: &str) {
+    if !ports.iter().any(|port| port.number == number && port.protocol == protocol) {
+        ports.push(Port { number, protocol: protocol.to_owned(), published: None });
+    }
 }
 
 /// Returns the mounts without their options, which may hold the password of a network share.

@@ -11,6 +11,7 @@
 
 mod backend;
 mod describe;
+mod project;
 mod status;
 pub(crate) mod usage;
 
@@ -24,13 +25,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::FutureExt as _;
 use serde_json::{Map, Value};
 use stead_driver::{DriverError, Mount, TaskContext};
-use stead_model::{AllocId, Allocation, Task, docker_socket, glob};
+use stead_model::{AllocId, Allocation, Task, docker_socket, glob, grant};
 use stead_sys::tasks::{TaskSet, blocking};
 use tokio::net::UnixListener;
 use tokio::sync::{mpsc, watch};
 
-use self::backend::NodeBackend;
+use self::backend::{NodeBackend, Scope};
 pub(crate) use self::describe::command_line;
+pub(crate) use self::project::store_labels;
 use crate::alloc::handle::AllocHandle;
 use crate::config::DockerApiConfig;
 use crate::context::ClientContext;
@@ -59,8 +61,7 @@ struct Socket {
     listener: UnixListener,
     path: PathBuf,
     alloc: AllocId,
-    /// The namespace that it shows, or `None` for all.
-    namespace: Option<String>,
+    scope: Scope,
 }
 
 impl DockerApi {
@@ -70,7 +71,7 @@ impl DockerApi {
     }
 
     /// Serves a task's socket at `path`, unless this agent already does.
-    fn listen(&self, alloc: &Allocation, path: &Path) -> io::Result<()> {
+    fn listen(&self, alloc: &Allocation, task: &Task, path: &Path) -> io::Result<()> {
         let mut bound = self.bound.lock().unwrap_or_else(PoisonError::into_inner);
         if bound.contains(path) && is_socket(path) {
             return Ok(());
@@ -87,7 +88,10 @@ impl DockerApi {
             listener: UnixListener::from_std(listener)?,
             path: path.to_owned(),
             alloc: alloc.id.clone(),
-            namespace: (!is_node_wide).then(|| alloc.namespace.clone()),
+            scope: Scope {
+                namespace: (!is_node_wide).then(|| alloc.namespace.clone()),
+                values_of: (!grant::has(task, grant::SOCKET)).then(|| alloc.job_key()),
+            },
         };
         self.sender.try_send(socket).map_err(|_| io::Error::other("the agent is stopping"))?;
         bound.insert(path.to_owned());
@@ -146,7 +150,7 @@ pub(crate) fn mount(
         return Err(DriverError::Start { task: context.task.clone(), reason: reason.to_owned() });
     }
     let path = context.dirs.private.join(SOCKET_NAME);
-    client.docker_api.listen(alloc, &path).map_err(|error| DriverError::Start {
+    client.docker_api.listen(alloc, task, &path).map_err(|error| DriverError::Start {
         task: context.task.clone(),
         reason: format!("failed to create the Docker API socket: {error}"),
     })?;
@@ -195,9 +199,9 @@ async fn run(
     let mut next = sockets.recv().await;
     let watcher = Arc::new(LogWatcher::new());
     let accept = async {
-        while let Some(Socket { listener, path, alloc, namespace }) = next.take() {
+        while let Some(Socket { listener, path, alloc, scope }) = next.take() {
             let (client, allocs, stop) = (Arc::clone(&client), allocs.clone(), tasks.stop_token());
-            let backend = NodeBackend::new(&client, allocs.clone(), namespace, &watcher);
+            let backend = NodeBackend::new(&client, allocs.clone(), scope, &watcher);
             tasks.spawn("docker socket", async move {
                 let end = stop.run_until_cancelled(ended(allocs, &alloc)).map(drop);
                 stead_docker::serve(listener, Arc::new(backend), end).await;
@@ -234,9 +238,11 @@ fn recover(client: &ClientContext, allocs: &AllocHandles) {
             let path = client.private_dir(&alloc.id).task(task).join(SOCKET_NAME);
             let handle = runner.snapshot.borrow().handle.clone();
             let Some(handle) = handle.filter(|_| is_socket(&path)) else { continue };
-            if TaskRef::find(&alloc, task).is_ok_and(|it| is_served(client, it.task))
-                && let Err(error) =
-                    api.listen(&alloc, &path).and_then(|()| handle.remount_socket(&path))
+            if let Ok(found) = TaskRef::find(&alloc, task)
+                && is_served(client, found.task)
+                && let Err(error) = api
+                    .listen(&alloc, found.task, &path)
+                    .and_then(|()| handle.remount_socket(&path))
             {
                 tracing::warn!(
                     alloc = %alloc.id, task, %error,

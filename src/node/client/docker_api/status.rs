@@ -4,13 +4,38 @@ use std::sync::Arc;
 
 use stead_docker::{Action, Container, Event, Health, SLEEPING_LABEL, Spec, State};
 use stead_model::allocation::TaskPhase;
+use stead_model::container::{self, Record};
 use stead_model::{AllocCheck, CheckStatus, TaskEvent, TaskState, sleep};
 
-/// `checks` are the task's own, and `pid` is that of its last process.
-pub(super) fn container<'a>(
+use crate::alloc::handle::AllocSnapshot;
+
+/// Returns the result of a task's checks. As under Docker, only the `healthcheck` of a project's
+/// container counts, and not the check of a route.
+pub(super) fn health(snapshot: &AllocSnapshot, task: &str) -> Option<Health> {
+    if container::keeps_containers(&snapshot.alloc) {
+        let state = snapshot.reported.as_ref().unwrap_or(&snapshot.alloc).task_states.get(task)?;
+        return Some(match Record::of(state).health? {
+            container::Health::Healthy => Health::Healthy,
+            container::Health::Starting => Health::Starting,
+            container::Health::Unhealthy => Health::Unhealthy,
+        });
+    }
+    let is_main = snapshot.alloc.group()?.task(task)?.is_main();
+    let own =
+        snapshot.checks.values().filter(|it| it.task == task || (it.task.is_empty() && is_main));
+    let result = |check: &AllocCheck| match check.status {
+        CheckStatus::Success => Health::Healthy,
+        CheckStatus::Pending => Health::Starting,
+        CheckStatus::Failure => Health::Unhealthy,
+    };
+    own.map(result).max()
+}
+
+/// `pid` is that of the task's last process.
+pub(super) fn container(
     mut spec: Arc<Spec>,
     task: &TaskState,
-    checks: impl Iterator<Item = &'a AllocCheck>,
+    health: Option<Health>,
     pid: i32,
 ) -> Container {
     let is_sleeping = task.paused == sleep::SLEEPING;
@@ -25,15 +50,10 @@ pub(super) fn container<'a>(
     };
     let is_running = state == State::Running;
     let exit = task.events.iter().rfind(|event| matches!(&*event.kind, "Terminated" | "Sleeping"));
-    let health = |check: &AllocCheck| match check.status {
-        CheckStatus::Success => Health::Healthy,
-        CheckStatus::Pending => Health::Starting,
-        CheckStatus::Failure => Health::Unhealthy,
-    };
     Container {
         spec,
         state,
-        health: checks.map(health).max().filter(|_| is_running),
+        health: health.filter(|_| is_running),
         started: task.started_at,
         finished: exit.map_or(task.finished_at, |exit| exit.time),
         exit_code: exit.filter(|_| !is_running).map_or(0, exit_code),
@@ -84,14 +104,13 @@ mod tests {
         task.push(TaskEventKind::Started.at(Timestamp(1)));
         let exit = Exit { code: 137, oom_killed: true, ..Exit::default() };
         task.push(TaskEventKind::Terminated(exit).at(Timestamp(2)));
-        let checks = [CheckStatus::Success, CheckStatus::Failure]
-            .map(|status| AllocCheck { status, ..AllocCheck::default() });
-        let found = container(Arc::default(), &task, checks.iter(), 7);
+        let worst = [Health::Healthy, Health::Unhealthy].into_iter().max();
+        let found = container(Arc::default(), &task, worst, 7);
         assert_eq!((found.state, found.exit_code, found.health), (State::Restarting, 137, None));
         let actions: Vec<Action> = found.events.iter().map(|event| event.action).collect();
         assert_eq!(actions, [Action::Start, Action::Oom, Action::Die(137)]);
         task.state = TaskPhase::Running;
-        let found = container(Arc::default(), &task, checks.iter(), 7);
+        let found = container(Arc::default(), &task, worst, 7);
         assert_eq!((found.exit_code, found.health, found.pid), (0, Some(Health::Unhealthy), 7));
     }
 }

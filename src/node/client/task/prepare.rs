@@ -293,6 +293,7 @@ pub(super) async fn prepare(
     crate::user_namespace::request(client, task_ref, &mut plan, &mut context).await?;
     crate::logs::record_times(&context.dirs.logs);
     docker_api::mount(client, task_ref, sockets, &mut context)?;
+    docker_api::store_labels(client, task_ref, &sandbox.given, &context)?;
     super::attach::attach(client, task_ref, &mut plan, &mut context, &emit).await?;
     let paths = image.iter().flat_map(|image| &image.config.volumes).cloned().collect();
     Box::pin(volume::host::image::prepare(client, task_ref, paths, &mut plan, &context, &emit))

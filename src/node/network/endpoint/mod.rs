@@ -137,6 +137,14 @@ impl Assignment {
         found
     }
 
+    /// Returns the IPv4 gateway and prefix length of `network`.
+    #[doc(hidden)]
+    pub fn gateway_in(&self, network: &str) -> (IpAddr, u8) {
+        let own = self.others.iter().find(|it| it.network == network && it.kept.is_ipv4());
+        let lease = own.unwrap_or(&self.node);
+        (lease.gateway, lease.subnet.prefix_len())
+    }
+
     /// Returns every address in the namespace that stead has assigned.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.leases().flat_map(|lease| [lease.kept, lease.own])

@@ -39,17 +39,33 @@ pub(super) fn config(
     super::cgroup::convert(cx, service, &mut config);
     mounts.write(&mut config);
     devices(cx, service, &mut config);
-    // A Traefik container of the project reads its labels through Docker's socket.
-    let keeps_all = cx.project.services.iter().any(has_docker_socket);
-    let is_tag = |key: &str| is_traefik_label(key) || OPTION_LABELS.contains(&key);
-    config.push(labels(
-        cx,
-        service.labels.iter().filter(|(key, _)| keeps_all || !is_tag(key.as_str())),
-    ));
+    config.push(container_labels(cx.project, service, values));
     config
 }
 
-/// Returns a `labels` map. A label cannot refer to a variable, so one with such a value is omitted.
+/// Returns the labels, which any project's proxy or dashboard may read through Docker's socket.
+fn container_labels(project: &Project, service: &Service, values: &mut Values) -> Block {
+    let has_reader = project.services.iter().any(has_docker_socket);
+    // The file of a project from 0.2.0 is reconstructed, and must give the same job again.
+    let keeps_traefik = has_reader || super::isolation::choice(project).is_some();
+    let is_visible = has_reader || super::routes::has_traefik_tags(service);
+    let mut entries = Vec::new();
+    for (key, text) in &service.labels {
+        let (is_kept, is_plain) = if is_traefik_label(key) {
+            (keeps_traefik, is_visible)
+        } else {
+            (has_reader || !OPTION_LABELS.contains(&key.as_str()), false)
+        };
+        if is_kept && text.has_variables() && !is_plain {
+            entries.push((key.clone(), values.text("label", text, Field::Config)));
+        } else if is_kept {
+            entries.push((key.clone(), config_text(text.as_str())));
+        }
+    }
+    Block::map("labels", entries)
+}
+
+/// Returns a volume's `labels`. They cannot refer to a variable, so such a label is omitted.
 pub(super) fn labels<'a>(
     cx: &mut Context<'_>,
     labels: impl Iterator<Item = (&'a String, &'a Text)>,

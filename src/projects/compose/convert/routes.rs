@@ -85,6 +85,11 @@ fn traefik_labels(service: &Service) -> Vec<Label<'_>> {
     labels
 }
 
+/// Whether Traefik's labels become tags, which show their values.
+pub(super) fn has_traefik_tags(service: &Service) -> bool {
+    !traefik_labels(service).is_empty()
+}
+
 /// Whether a service has a route whose port only the `EXPOSE` of its image can give.
 pub(crate) fn needs_image_port(service: &Service, options: &Options) -> bool {
     let labels = traefik_labels(service);
