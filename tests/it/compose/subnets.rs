@@ -42,3 +42,8 @@ fn a_submitter_adds_no_route_to_the_host_and_stays_isolated() {
         assert!(root(&["job", "inspect", "p"]).contains(r#""stead_isolation": "true""#));
     });
 }
+
+#[test]
+fn an_external_network_must_exist_and_keeps_its_subnet() {
+    crate::scripts::scenario("it/compose/external");
+}

@@ -20,6 +20,7 @@ mod images;
 mod launch;
 pub(crate) mod logs;
 mod ls;
+mod network;
 mod older_agent;
 mod one_off;
 mod order;
@@ -79,6 +80,7 @@ enum Command {
     Pull(images::PullArgs),
     Images(images::Args),
     Volumes(volumes::Args),
+    Network(network::Args),
     Ls(ls::Args),
     /// List the processes of containers
     Top(control::Services),
@@ -111,6 +113,7 @@ async fn dispatch(args: Args, connection: &Connection) -> Outcome {
         Command::Pull(args) => Box::pin(images::pull(args, project, connection)).await,
         Command::Images(args) => Box::pin(images::run(args, project, connection)).await,
         Command::Volumes(args) => Box::pin(volumes::run(args, project, connection)).await,
+        Command::Network(args) => Box::pin(network::run(args, project, connection)).await,
         Command::Top(args) => Box::pin(stats::top(args, project, connection)).await,
         Command::Stats(args) => Box::pin(stats::run(args, project, connection)).await,
         Command::Port(args) => Box::pin(port::run(args, project, connection)).await,

@@ -30,7 +30,8 @@ pub(super) struct Inputs {
     /// The flags, with the stored values that the files need.
     pub(super) files: ProjectArgs,
     definition: Definition,
-    last: Option<View>,
+    /// The stored project.
+    pub(super) last: Option<View>,
 }
 
 impl ProjectArgs {

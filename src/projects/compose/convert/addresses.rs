@@ -36,7 +36,7 @@ fn is_lan(project: &Project, network: &str) -> bool {
     matches!(
         project.network_key(network).get("driver").string().as_deref(),
         Some("macvlan" | "ipvlan")
-    )
+    ) || external(project, network).is_some_and(|it| it.lan.is_some())
 }
 
 fn lan(cx: &mut Context<'_>, key: Key<'_>) -> Option<Lan> {
@@ -63,9 +63,23 @@ fn lan(cx: &mut Context<'_>, key: Key<'_>) -> Option<Lan> {
     Some(Lan { parent: parent?, mode })
 }
 
+/// Returns the extension in which `deploy` passes the definition of an external network. No file
+/// can have such a key.
+pub(crate) fn external_key(network: &str) -> String {
+    format!("external network {network}")
+}
+
+fn external(project: &Project, network: &str) -> Option<Membership> {
+    let value = project.extensions.get(&external_key(network))?.value.clone();
+    serde_json::from_value(value).ok().filter(|it: &Membership| !it.subnets.is_empty())
+}
+
 /// Returns the part of a membership that all services of the network have.
 fn definition(cx: &mut Context<'_>, network: &str) -> Membership {
     let project = cx.project;
+    if let Some(defined) = external(project, network) {
+        return defined;
+    }
     let key = project.network_key(network);
     let subnets = key.get("ipam.config").items().filter_map(|item| subnet(cx, item)).collect();
     let lan = if is_lan(project, network) { lan(cx, key) } else { None };
@@ -144,7 +158,9 @@ pub(super) fn endpoint(cx: &mut Context<'_>, service: &Service, count: u32) -> E
             let message = "ipvlan uses the MAC address of the host";
             cx.error(&written.location(), message, "remove `mac_address`, or use macvlan");
         }
-        if let Some(reason) = own.check().err().filter(|_| !network.external) {
+        if let Some(reason) =
+            own.check().err().filter(|_| !network.external || !own.subnets.is_empty())
+        {
             cx.error(
                 &written.location(),
                 reason,

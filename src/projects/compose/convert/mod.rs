@@ -7,7 +7,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-mod addresses;
+pub(crate) mod addresses;
 mod cgroup;
 mod container;
 mod files;

@@ -18,6 +18,8 @@ mod groups;
 mod images;
 mod isolation;
 mod literals;
+#[doc(hidden)]
+pub mod networks;
 mod node;
 pub mod one_off;
 mod plan;

@@ -79,6 +79,7 @@ pub async fn plan<A: Api>(
     }
     user_namespace::inherit(&mut derived.project, stored);
     socket::inherit(&mut derived.project, stored);
+    super::networks::resolve(&own, &mut derived.project, stored, false).await?;
     if let Some(own) = derived.project.services.first_mut()
         && stored.is_some_and(|job| user_namespace::has_exempt_peer(job, &service.name))
     {

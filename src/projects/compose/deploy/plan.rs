@@ -121,15 +121,10 @@ async fn derive<A: Api>(
     let mut cluster = Cluster::read(&api, &project.name, options.node.clone()).await?;
     options.node =
         cluster.place(&api, project, request, &converted(loaded, project, &options)?).await?;
-    let has_files = request.directory.is_some();
     let (mut completed, notes) =
-        super::images::complete(&api, project, old, &options, &cluster, has_files).await;
-    if notes.iter().any(Diagnostic::is_error) {
-        return Err(Error::Invalid(notes));
-    }
+        Box::pin(complete(&api, project, old, &options, &cluster, choices)).await?;
     let support = user_namespace::read(&api, options.node.as_deref()).await?;
     user_namespace::resolve(&mut completed, old, support.as_ref());
-    convert::socket::inherit(&mut completed, old);
     let (project, mut conversion) = (&completed, converted(loaded, &completed, &options)?);
     let unencrypted =
         super::literals::hide(&api, project, &options, &stored, changed, &mut conversion).await?;
@@ -179,6 +174,27 @@ async fn derive<A: Api>(
         writes,
         diff,
     })
+}
+
+/// Completes the project from its images, its external networks and its `old` job. Also returns
+/// warnings.
+async fn complete(
+    api: &Namespace<'_>,
+    project: &Project,
+    old: Option<&Job>,
+    options: &Options,
+    cluster: &Cluster,
+    choices: &Choices,
+) -> Result<(Project, Vec<Diagnostic>), Error> {
+    let (has_files, is_new) = (options.directory.is_some(), old.is_none() && !choices.has_record);
+    let (mut completed, notes) =
+        super::images::complete(api, project, old, options, cluster, has_files).await;
+    if notes.iter().any(Diagnostic::is_error) {
+        return Err(Error::Invalid(notes));
+    }
+    super::networks::resolve(api, &mut completed, old, is_new && !choices.assumes_networks).await?;
+    convert::socket::inherit(&mut completed, old);
+    Ok((completed, notes))
 }
 
 fn record_meta(job: &mut Value, choices: &Choices) {

@@ -68,7 +68,7 @@ pub async fn remove_variables<A: Api>(
 }
 
 /// Writes or deletes a variable whose modify index is `index`, and returns the new index.
-async fn set(
+pub(super) async fn set(
     api: &Namespace<'_>,
     path: &str,
     items: Option<&Items>,

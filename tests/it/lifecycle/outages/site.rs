@@ -104,6 +104,7 @@ pub(super) fn with_site(setup: Setup, test: impl FnOnce(&Site<'_>) + Send) {
                 scope.spawn(move || site.visit(host));
             }
             if setup.is_split {
+                cluster.cli(0, "compose network create backend").unwrap();
                 cluster.cli(0, "compose -f db/compose.yaml up -d").unwrap();
             }
             let up = format!("compose up -d -domain web:8080={DOMAIN}");
