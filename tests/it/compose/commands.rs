@@ -255,3 +255,8 @@ fn a_project_is_created_changed_inspected_and_removed() {
         check_images(lab);
     });
 }
+
+#[test]
+fn a_plan_names_the_fault_of_a_file() {
+    crate::scripts::scenario("it/compose/messages");
+}

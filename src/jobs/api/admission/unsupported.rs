@@ -153,6 +153,18 @@ fn task_warnings(job: &Job, group: &TaskGroup, task: &Task, warnings: &mut Multi
             task.name
         ));
     }
+    if mount_options(task).iter().any(|options| has_clear_password(options)) {
+        let remedy = if project::is_project(job) {
+            "move it to `.env`, and write `password=${NAME}`"
+        } else {
+            "use a `secret` block and `password=${secret.NAME.KEY}`"
+        };
+        warnings.push(format!(
+            "task \"{}\": every reader of the job can see the password in volume_options; hint: \
+             {remedy}",
+            task.name
+        ));
+    }
     let used = unsupported_in_task(job, task);
     if !used.is_empty() {
         warnings.push(format!(
@@ -297,11 +309,6 @@ fn unsupported_in_task(job: &Job, task: &Task) -> Vec<&'static str> {
     flag_if(
         exposes_secrets(job, task),
         "${secret.…} in config outside of auth; use it in env or auth",
-    );
-    flag_if(
-        mount_options(task).iter().any(|options| has_clear_password(options)),
-        "password in volume_options (every reader of the job can see it; use a `secret` block \
-         and `password=${secret.NAME.KEY}`)",
     );
     let services = serde_json::to_string(&task.services).unwrap_or_default();
     let has_secret = secret_references(&services).next().is_some();

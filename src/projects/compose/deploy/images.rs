@@ -26,6 +26,8 @@ use crate::{Diagnostic, Project};
 struct Facts {
     needs_port: bool,
     needs_healthcheck: bool,
+    /// Whether a missing check is an error, as in Compose. Earlier releases ran such projects.
+    is_strict: bool,
     /// Whether another service has it in `volumes_from`.
     is_shared: bool,
     /// Whether the volume for the `VOLUME` paths of its image exists.
@@ -54,11 +56,13 @@ pub(super) async fn complete(
     options: &Options,
     cluster: &Cluster,
     can_build: bool,
+    is_new: bool,
 ) -> (Project, Vec<Diagnostic>) {
     let (mut completed, mut warnings) = (project.clone(), Vec::new());
     let mut images: BTreeMap<(String, String), Option<Image>> = BTreeMap::new();
     for service in &mut completed.services {
-        let facts = Facts::of(project, service, stored, options, cluster);
+        let mut facts = Facts::of(project, service, stored, options, cluster);
+        facts.is_strict &= is_new;
         // Only a caller with the project's directory can build.
         let must_exist = service.is_only_built() && !can_build;
         if !facts.needs_image(service) && !must_exist {
@@ -110,7 +114,9 @@ impl Facts {
         cluster: &Cluster,
     ) -> Self {
         let (name, all) = (&service.name, || project.services.iter());
-        let mut awaited = all().flat_map(|other| &other.depends_on);
+        let mut awaited = all()
+            .flat_map(|other| &other.depends_on)
+            .filter(|it| it.service == *name && it.condition == Condition::Healthy);
         let test = service.healthcheck.as_ref().map(|check| &check.test);
         let volume = image_volume::name_in_project(&project.name, name, 0);
         let is_shared = all().flat_map(|other| &other.volumes_from).any(|(from, _)| from == name);
@@ -119,7 +125,8 @@ impl Facts {
         Self {
             needs_port: needs_image_port(service, options),
             needs_healthcheck: !matches!(test, Some(HealthTest::Command(_) | HealthTest::Shell(_)))
-                && awaited.any(|it| it.service == *name && it.condition == Condition::Healthy),
+                && awaited.clone().next().is_some(),
+            is_strict: awaited.any(|it| it.required),
             is_shared,
             has_image_volume,
             lent_volume: is_lent.then_some(volume),
@@ -151,10 +158,15 @@ impl Facts {
         let mut warnings: Vec<_> = paths.iter().filter_map(|it| self.place(service, it)).collect();
         let is_off = service.healthcheck.as_ref().is_some_and(|it| it.test == HealthTest::Disabled);
         if self.needs_healthcheck && (is_off || image.is_some_and(|it| !it.has_healthcheck)) {
-            let message =
-                format!("`{}` has no health check, so it is healthy once it runs", service.name);
-            let warning = Diagnostic::warning(service.location_of("healthcheck"), message);
-            warnings.push(warning.with_hint("set `healthcheck.test`"));
+            let (name, at) = (&service.name, service.location_of("healthcheck"));
+            let message = format!("`{name}` has no health check");
+            let found = if self.is_strict {
+                Diagnostic::error(at, message + ", which `service_healthy` needs")
+            } else {
+                Diagnostic::warning(at, message + ", so it is healthy once it runs")
+            };
+            warnings
+                .push(found.with_hint("set `healthcheck.test`, or depend on `service_started`"));
         }
         warnings
     }

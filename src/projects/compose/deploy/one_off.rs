@@ -65,7 +65,8 @@ pub async fn plan<A: Api>(
     let options = Options { node: request.node.clone(), ..Options::default() };
     let cluster = Cluster::read(&own, name, request.node.clone()).await?;
     let (project, _) =
-        super::images::complete(&own, &loaded.project, stored, &options, &cluster, true).await;
+        super::images::complete(&own, &loaded.project, stored, &options, &cluster, true, false)
+            .await;
     let project = isolation::resolve(&project, stored, request, &super::Choices::default())?;
     let mut derived = loaded.clone();
     derived.project = derive(&project, one_off);

@@ -188,7 +188,7 @@ async fn complete(
 ) -> Result<(Project, Vec<Diagnostic>), Error> {
     let (has_files, is_new) = (options.directory.is_some(), old.is_none() && !choices.has_record);
     let (mut completed, notes) =
-        super::images::complete(api, project, old, options, cluster, has_files).await;
+        super::images::complete(api, project, old, options, cluster, has_files, is_new).await;
     if notes.iter().any(Diagnostic::is_error) {
         return Err(Error::Invalid(notes));
     }

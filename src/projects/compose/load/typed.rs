@@ -31,7 +31,7 @@ pub(super) fn project(cx: &mut Context<'_>, root: &Node) -> Project {
         {
             let message = format!(
                 "container name \"{}\" is already in use by service `{other}`",
-                name.redacted()
+                name.as_str()
             );
             cx.fail(
                 Diagnostic::error(&name.location, message)

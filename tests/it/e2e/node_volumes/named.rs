@@ -164,6 +164,6 @@ fn an_unreachable_server_gives_an_event_without_the_password() {
     );
     assert_has(
         &output_text(&submit(&agent, "clear", &cifs("clear"))),
-        "password in volume_options",
+        "can see the password in volume_options",
     );
 }

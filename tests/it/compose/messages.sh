@@ -1,0 +1,19 @@
+# shellcheck shell=bash
+# A plan names the fault of a file.
+set -exo pipefail
+plan() { compose up -dry-run 2>&1; }
+base='image: "bb:1", command: sleep 999, init: true'
+echo "services: {a: {$base, container_name: '\${NAME}'}, b: {$base, container_name: '\${NAME}'}}" >compose.yaml
+NAME=twin prints 'name "twin" is already in use' plan
+
+for password in abc hunter2; do
+  echo "{services: {a: {$base, volumes: ['nas:/nas']}},
+    volumes: {nas: {driver_opts: {type: cifs, device: //nas/a, o: 'username=a,password=$password'}}}}" >compose.yaml
+  plan >said
+  [[ $(<said) != *'no effect'* ]]
+done
+
+echo "services: {db: {$base}, web: {$base, depends_on: {db: {condition: '\${CONDITION}'}}}}" >compose.yaml
+CONDITION=service_healthy prints 'error: .db. has no health check' plan
+CONDITION=service_started compose up -no-wait
+CONDITION=service_healthy prints 'warning: .db. has no health check' plan
