@@ -47,3 +47,10 @@ fn a_submitter_adds_no_route_to_the_host_and_stays_isolated() {
 fn an_external_network_must_exist_and_keeps_its_subnet() {
     crate::scripts::scenario("it/compose/external");
 }
+
+#[test]
+fn the_host_routes_a_subnet_through_a_container() {
+    if stead_testkit::require_program("nft") {
+        crate::scripts::scenario("it/compose/router");
+    }
+}

@@ -11,6 +11,7 @@ use stead_model::isolation::{Membership, RemoteMembers};
 use super::{Actor, log, setup};
 use crate::endpoint::Assignment;
 use crate::error::NetworkError;
+use crate::isolation::chains::Routed;
 use crate::isolation::members::{Members, Owner, Port, Update};
 use crate::isolation::{keeper, table_name};
 use crate::mesh;
@@ -138,6 +139,7 @@ impl Actor {
         for plan in &plans {
             self.put_member(plan);
         }
+        self.follow_host_routes();
         if self.needs_isolation() {
             self.write_or_retry(&Update::default());
         } else if self.bridge_lock.is_some() {
@@ -152,6 +154,39 @@ impl Actor {
             self.isolation.others.hosts = hosts;
             self.sync_other_nodes();
         }
+    }
+
+    /// Admits the subnets that the operator has routed through isolated containers.
+    pub(super) fn follow_host_routes(&mut self) {
+        if !self.needs_isolation() {
+            return;
+        }
+        match self.routed_subnets() {
+            Ok(routed) if routed == self.isolation.members.routed => {}
+            Ok(routed) => {
+                (self.isolation.members.routed, self.isolation.is_stale) = (routed, true);
+                self.write_or_retry(&Update::default());
+            }
+            Err(error) => tracing::warn!(%error, "network: failed to list the host's routes"),
+        }
+    }
+
+    fn routed_subnets(&mut self) -> io::Result<Vec<Routed>> {
+        let Some(bridge) = self.links.find(&self.config.bridge)? else { return Ok(Vec::new()) };
+        let mut routed = Vec::new();
+        for (subnet, gateway) in self.links.gateway_routes(bridge.index)? {
+            for plan in self.allocs.values().map(|alloc| &alloc.plan) {
+                if let Attachment::Bridge { veth, .. } = &plan.attachment
+                    && let Some(member) = self.isolation.memberships.get(&plan.alloc_id)
+                    && !member.is_internal
+                    && self.addresses_of(plan).contains(&gateway)
+                {
+                    let networks = self.isolation.members.ids_of(member);
+                    routed.push(Routed { subnet, veth: veth.clone(), networks });
+                }
+            }
+        }
+        Ok(routed)
     }
 
     fn sync_other_nodes(&mut self) {

@@ -337,6 +337,7 @@ impl Actor {
             Request::Isolate(change) => self.change_isolation(change),
             Request::RoutesChanged => {
                 self.follow_mesh_hosts();
+                self.follow_host_routes();
                 self.survey_docker_bridge();
                 self.repair.schedule();
             }

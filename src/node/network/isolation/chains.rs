@@ -174,6 +174,40 @@ const REPLY: Step = Starts(Field::Direction, &[1]);
 
 pub(crate) type Rules = Vec<Vec<Step>>;
 
+/// A subnet that the host routes through a container, such as that of a VPN's clients.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Routed {
+    pub(crate) subnet: stead_model::endpoint::IpNet,
+    pub(crate) veth: String,
+    /// IDs of the container's networks.
+    pub(crate) networks: Vec<u64>,
+}
+
+impl Routed {
+    fn ip(&self) -> Key {
+        if self.subnet.addr().is_ipv4() { Key::V4 } else { Key::V6 }
+    }
+
+    /// Lets the container send from the subnet.
+    fn source(&self) -> Vec<Step> {
+        let source = E::Source { network: self.subnet.network(), mask: self.subnet.netmask() };
+        vec![is(self.ip()), from(&self.veth), Plain(source), RETURN]
+    }
+
+    /// Lets the members of a network use the route, which may be wider than the bridge's subnets.
+    fn peers(&self, id: u64) -> Vec<Step> {
+        let (ip, network, mask) = (self.ip(), self.subnet.network(), self.subnet.netmask());
+        vec![
+            is(ip),
+            In(vec![Field::Source(ip)], Set::Network(id, ip)),
+            NotIn(vec![Field::Source(ip)], Set::Internal(ip)),
+            Plain(E::Destination { network, mask }),
+            NotIn(vec![Field::Destination(ip)], Set::Isolated(ip)),
+            ACCEPT,
+        ]
+    }
+}
+
 /// A chain, with its hook number and priority if it is a base chain.
 #[derive(Debug)]
 pub(crate) struct Chain {
@@ -183,7 +217,7 @@ pub(crate) struct Chain {
 }
 
 /// Returns the chains of a table, each after those that it jumps to. [`PEERS`] is empty.
-pub(crate) fn chains(layer: Layer, bridge: &str) -> Vec<Chain> {
+pub(crate) fn chains(layer: Layer, bridge: &str, routed: &[Routed]) -> Vec<Chain> {
     let chain = |name, rules| Chain { name, hook: None, rules };
     let base = |name, hook, priority, rules| Chain { name, hook: Some((hook, priority)), rules };
     let of_task = |name| vec![FROM_TASK, Jump(name)];
@@ -192,7 +226,7 @@ pub(crate) fn chains(layer: Layer, bridge: &str) -> Vec<Chain> {
         Layer::Bridge => vec![
             chain(PEERS, Vec::new()),
             chain("claims", claims()),
-            chain("source", source()),
+            chain("source", source(routed)),
             chain("between_ports", between_ports()),
             base("prerouting", libc::NF_BR_PRE_ROUTING, -200, vec![of_task("claims")]),
             // Frames for the bridge's own group addresses skip `prerouting`.
@@ -220,7 +254,7 @@ pub(crate) fn chains(layer: Layer, bridge: &str) -> Vec<Chain> {
 }
 
 /// Returns the rules of one network in [`PEERS`].
-pub(crate) fn peers(layer: Layer, id: u64) -> Rules {
+pub(crate) fn peers(layer: Layer, id: u64, routed: &[Routed]) -> Rules {
     let member = |field, key| In(vec![field], Set::Network(id, key));
     match layer {
         Layer::Bridge => {
@@ -228,9 +262,15 @@ pub(crate) fn peers(layer: Layer, id: u64) -> Rules {
                 [Field::InputLink, Field::OutputLink].map(|it| member(it, Key::Link));
             vec![vec![input, output, Step::Mark, ACCEPT]]
         }
-        Layer::Inet => each_ip(|ip| {
-            vec![member(Field::Source(ip), ip), member(Field::Destination(ip), ip), ACCEPT]
-        }),
+        Layer::Inet => {
+            let mut rules = each_ip(|ip| {
+                vec![member(Field::Source(ip), ip), member(Field::Destination(ip), ip), ACCEPT]
+            });
+            rules.extend(
+                routed.iter().filter(|it| it.networks.contains(&id)).map(|it| it.peers(id)),
+            );
+            rules
+        }
     }
 }
 
@@ -268,7 +308,8 @@ fn claims() -> Rules {
 }
 
 /// Towards the host, no task has another member's address, and an isolated one has only its own.
-fn source() -> Rules {
+/// It may also use the subnets that the host routes through it.
+fn source(routed: &[Routed]) -> Rules {
     let own = |field, key| In(vec![Field::InputLink, field], Set::Own(key));
     let icmp = |rest: &[Step]| [&[is(Key::V6), ICMP_V6][..], rest].concat();
     let link_local = || Starts(Field::Source(Key::V6), LINK_LOCAL);
@@ -288,6 +329,7 @@ fn source() -> Rules {
         ]),
     ]);
     rules.extend(each_ip(|ip| vec![own(Field::Source(ip), ip), RETURN]));
+    rules.extend(routed.iter().map(Routed::source));
     let discovery = [SOLICITATION, ADVERTISEMENT, MULTICAST_REPORT];
     rules.extend(discovery.map(|kind| icmp(&[kind, link_local(), RETURN])));
     rules.push(vec![DROP]);

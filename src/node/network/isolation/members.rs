@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use stead_model::isolation::{Membership, RemoteMembers};
 
-use super::chains::{Key, Set};
+use super::chains::{Key, Routed, Set};
 
 /// The kind and the bytes of a key in a network's sets.
 type MemberKey = (Key, Vec<u8>);
@@ -49,6 +49,7 @@ pub(crate) struct Members {
     /// The ID in the names of a network's sets, and the number of owners.
     networks: BTreeMap<String, (u64, usize)>,
     last_id: u64,
+    pub(crate) routed: Vec<Routed>,
 }
 
 fn key(address: IpAddr) -> (Key, Vec<u8>) {
@@ -68,6 +69,10 @@ fn concat(first: &[u8], second: &[u8]) -> Vec<u8> {
 impl Members {
     pub(crate) fn network_ids(&self) -> Vec<u64> {
         self.networks.values().map(|(id, _)| *id).collect()
+    }
+
+    pub(crate) fn ids_of(&self, member: &Membership) -> Vec<u64> {
+        member.networks.iter().filter_map(|name| Some(self.networks.get(name)?.0)).collect()
     }
 
     /// Returns the update that fills empty tables.

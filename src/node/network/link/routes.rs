@@ -5,10 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use futures::TryStreamExt as _;
 use futures::future::ok;
+use netlink_packet_route::AddressFamily;
 use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
 };
 use rtnetlink::RouteMessageBuilder;
+use stead_model::endpoint::IpNet;
 
 use super::{RouteSocket, output_link};
 
@@ -26,6 +28,22 @@ pub(super) fn route_to(network: IpAddr, prefix: u8) -> RouteMessage {
     }
 }
 
+fn with_gateway(route: &RouteMessage) -> Option<(IpNet, IpAddr)> {
+    let (mut to, mut gateway) = (None::<IpAddr>, None::<IpAddr>);
+    for attribute in &route.attributes {
+        match attribute {
+            RouteAttribute::Destination(RouteAddress::Inet(it)) => to = Some((*it).into()),
+            RouteAttribute::Destination(RouteAddress::Inet6(it)) => to = Some((*it).into()),
+            RouteAttribute::Gateway(RouteAddress::Inet(it)) => gateway = Some((*it).into()),
+            RouteAttribute::Gateway(RouteAddress::Inet6(it)) => gateway = Some((*it).into()),
+            _ => {}
+        }
+    }
+    // A default route has no destination.
+    let subnet = IpNet::new(to.or(gateway)?, route.header.destination_prefix_length).ok()?;
+    Some((subnet.trunc(), gateway?))
+}
+
 impl RouteSocket {
     /// Returns the index of the link that packets to `address` leave on, unless they are rejected.
     pub(crate) fn link_towards(&mut self, address: IpAddr) -> Option<u32> {
@@ -33,6 +51,28 @@ impl RouteSocket {
         let found =
             self.transport.run(async |handle| handle.route().get(query).execute().try_next().await);
         output_link(&found.ok()??)
+    }
+
+    /// Returns the destination and the gateway of each route that has a gateway on `link`.
+    pub(crate) fn gateway_routes(&mut self, link: u32) -> io::Result<Vec<(IpNet, IpAddr)>> {
+        let select = |route: RouteMessage| {
+            ok(with_gateway(&route).filter(|_| output_link(&route) == Some(link)))
+        };
+        let mut found = Vec::new();
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            let mut all = RouteMessage::default();
+            all.header.address_family = family;
+            found.extend(self.transport.run(async |handle| {
+                handle
+                    .route()
+                    .get(all)
+                    .execute()
+                    .try_filter_map(select)
+                    .try_collect::<Vec<_>>()
+                    .await
+            })?);
+        }
+        Ok(found)
     }
 
     /// Routes a subnet to `link` in the main table, as the kernel does for a new address. Returns

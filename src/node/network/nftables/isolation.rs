@@ -37,7 +37,7 @@ impl Nftables {
         }
         Set::fixed().for_each(|set| batch.add_set(set));
         for layer in LAYERS {
-            for chain in chains::chains(layer, bridge) {
+            for chain in chains::chains(layer, bridge, &members.routed) {
                 batch.push(layer, libc::NFT_MSG_NEWCHAIN, CREATE, |a| {
                     a.text(3, chain.name);
                     if let Some((hook, priority)) = chain.hook {
@@ -114,7 +114,7 @@ impl Batch<'_> {
                 });
             }
             for id in &appended {
-                self.add_rules(layer, PEERS, &chains::peers(layer, *id));
+                self.add_rules(layer, PEERS, &chains::peers(layer, *id, &members.routed));
             }
         }
         for set in sets(&update.removed_networks) {
