@@ -11,14 +11,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::bind_mount::{bind_mounts, device_paths, is_true, items};
 use crate::container::hooks::Hooks;
-use crate::docker_socket::is_socket_path;
+use crate::docker_socket::{self, is_socket_path};
 use crate::job_meta::{self, HOST_PATHS_META};
 use crate::task_network::TaskNetwork;
-use crate::{Job, Node, Task, TaskGroup, named_volume, project};
+use crate::{Constraint, Job, Node, Task, TaskGroup, named_volume, project};
 
 /// Stands for `volumes { enabled = true }`. It was the only right up to 0.3.0.
 pub const HOST_PATHS: &str = "true";
@@ -64,9 +64,12 @@ pub fn reaches_host(task: &Task) -> bool {
     rights(task).any(|it| it != RAW_SOCKETS)
 }
 
-/// Whether `new` lacks such a right of `old`, whose container must then be replaced.
-pub fn is_revoked(old: &Task, new: &Task) -> bool {
-    rights(old).any(|it| it != RAW_SOCKETS && !has(new, it))
+/// Whether a change of the grant alone must replace the container. One that runs without a right
+/// has had it from a node setting, unless the node has left out its device rules.
+pub fn replaces(old: &Task, new: &Task) -> bool {
+    let has_rules = new.config.iter().any(|it| !items(it, "device_cgroup_rules").is_empty());
+    rights(old).any(|it| !has(new, it))
+        || (has_rules && has(new, PRIVILEGED) && !has(old, PRIVILEGED))
 }
 
 /// Whether the node has [`NODE_ATTRIBUTE`].
@@ -83,12 +86,12 @@ pub fn extra_capability(name: &str) -> Option<String> {
 
 /// Whether a mount of `source` needs [`HOST_PATHS`]. The socket that stead serves does not.
 pub fn is_host_path(task: &Task, source: &str) -> bool {
-    let wants_real_socket = task.meta.get("stead_docker_socket").is_some_and(|it| it == "host");
+    let wants_real_socket = job_meta::docker_socket(task).value() == Some(false);
     source.starts_with('/') && (wants_real_socket || !is_socket_path(source))
 }
 
 /// Describes the task's access to the host apart from paths, each with the right that it needs.
-pub fn privileges(group: &TaskGroup, task: &Task) -> BTreeMap<String, Option<String>> {
+pub fn privileges(task: &Task) -> BTreeMap<String, Option<String>> {
     let mut found = BTreeMap::new();
     let Some(config) = &task.config else { return found };
     let words = |key| items(config, key).iter().filter_map(Value::as_str);
@@ -118,12 +121,6 @@ pub fn privileges(group: &TaskGroup, task: &Task) -> BTreeMap<String, Option<Str
             add(format!("the host's {name} namespace"), true);
         }
     }
-    let sysctls = items(config, "sysctl").iter().filter_map(Value::as_object).flat_map(Map::keys);
-    for name in sysctls.filter(|it| it.starts_with("net.")) {
-        if group.task_network(task) == TaskNetwork::Host {
-            add(format!("the host's sysctl {name}"), true);
-        }
-    }
     let hooks = Hooks::of(task).unwrap_or_default();
     if hooks.post_start.iter().chain(&hooks.pre_stop).any(|it| it.privileged) {
         add("a privileged hook".to_owned(), true);
@@ -146,7 +143,7 @@ fn needed(job: &Job, group: &TaskGroup, task: &Task) -> BTreeSet<String> {
     let Some(config) = task.config.as_ref().filter(|_| task.is_container()) else {
         return BTreeSet::new();
     };
-    let mut found: BTreeSet<_> = privileges(group, task).into_values().flatten().collect();
+    let mut found: BTreeSet<_> = privileges(task).into_values().flatten().collect();
     found.extend(needs_raw_sockets(job, group, task).then(|| RAW_SOCKETS.to_owned()));
     // A task that joins a service reaches the mounts of that service.
     let mut modes =
@@ -158,32 +155,57 @@ fn needed(job: &Job, group: &TaskGroup, task: &Task) -> BTreeSet<String> {
         found.insert(HOST_PATHS.to_owned());
     }
     for (right, keys) in [(HOST_PATHS, PATH_KEYS), (PRIVILEGED, PRIVILEGED_KEYS)] {
-        let mut texts = keys.split(' ').filter_map(|key| config.get(key)).map(Value::to_string);
-        if texts.any(|it| it.contains("${") || it.contains("%{")) {
+        if is_interpolated(task, keys) {
             found.remove(right);
         }
     }
     found
 }
 
+fn is_interpolated(task: &Task, keys: &str) -> bool {
+    let values = keys.split(' ').filter_map(|key| task.config.as_ref()?.get(key));
+    values.map(Value::to_string).any(|it| it.contains("${") || it.contains("%{"))
+}
+
+/// Keeps a group off the nodes of 0.3.0, which take any right for [`HOST_PATHS`], if it would get
+/// more than its grant there.
+fn constrain(group: &mut TaskGroup) {
+    let gets_more = |task: &Task| {
+        (has(task, SOCKET) && docker_socket::is_read_only(task))
+            || (rights(task).next().is_some() && is_interpolated(task, PATH_KEYS))
+    };
+    let left = format!("${{attr.{NODE_ATTRIBUTE}}}");
+    let constraint = Constraint { left, right: "true".to_owned(), operator: "=".to_owned() };
+    if group.tasks.iter().any(gets_more) && !group.constraints.contains(&constraint) {
+        group.constraints.push(constraint);
+    }
+}
+
 /// Answers the requests of a submitted job. A trusted submitter can already mount any directory by
 /// registering it as a volume, and so controls the host.
 ///
 /// The key is only kept, never added: an Admin may resubmit tasks that another user has stored.
-pub fn admit(job: &mut Job, is_trusted: bool) {
-    let mut lists = Vec::new();
-    for group in &job.task_groups {
-        for task in &group.tasks {
-            let is_granted =
-                is_trusted && project::is_project(job) && job_meta::host_paths(task).is_set();
-            lists.push(is_granted.then(|| Vec::from_iter(needed(job, group, task)).join(",")));
+pub fn admit(job: &mut Job, stored: Option<&Job>, is_trusted: bool) {
+    let answer = |(group, task): (&TaskGroup, &Task)| {
+        job_meta::host_paths(task).text.filter(|_| is_trusted && project::is_project(job))?;
+        let mut found = needed(job, group, task);
+        // The file does not name this right, so a service that runs without it does not gain it.
+        if let Some(stored) = stored
+            && let Some(group) = stored.group(&group.name)
+            && let Some(task) = group.task(&task.name)
+            && needs_raw_sockets(stored, group, task)
+            && !has(task, RAW_SOCKETS)
+        {
+            found.remove(RAW_SOCKETS);
         }
-    }
+        (!found.is_empty()).then(|| Vec::from_iter(found).join(","))
+    };
+    let lists: Vec<_> = crate::image_pin::tasks(job).map(answer).collect();
     for (task, list) in job.task_groups.iter_mut().flat_map(|it| &mut it.tasks).zip(lists) {
         task.meta.remove(HOST_PATHS_META);
-        task.meta
-            .extend(list.filter(|it| !it.is_empty()).map(|it| (HOST_PATHS_META.to_owned(), it)));
+        task.meta.extend(list.map(|it| (HOST_PATHS_META.to_owned(), it)));
     }
+    job.task_groups.iter_mut().for_each(constrain);
 }
 
 #[cfg(test)]
@@ -199,7 +221,7 @@ mod tests {
         let group = TaskGroup { tasks: vec![task], ..TaskGroup::default() };
         let mut job = Job { task_groups: vec![group], ..Job::default() };
         job.meta.insert(job_meta::PROJECT_META.to_owned(), "app".to_owned());
-        admit(&mut job, is_trusted);
+        admit(&mut job, None, is_trusted);
         rights(&job.task_groups[0].tasks[0]).collect::<Vec<_>>().join(" ")
     }
 
@@ -211,7 +233,7 @@ mod tests {
             (json!({"volumes": ["/run/docker.sock:/s"]}), "socket"),
             (json!({"volumes": ["/srv:/srv"], "pid_mode": "host"}), "privileged true"),
             (json!({"volumes": ["/srv/${A}:/srv"], "devices": ["/dev/${A}"]}), ""),
-            (json!({"network_mode": "host", "sysctl": {"net.a": "1"}}), "privileged"),
+            (json!({"device_cgroup_rules": ["b 8:* r"]}), "privileged"),
         ] {
             assert_eq!(granted(&config, Some("true,privileged"), true), expected, "{config}");
             assert_eq!(granted(&config, Some("true,privileged"), false), "");

@@ -18,9 +18,9 @@ pub fn is_live_meta(key: &str) -> bool {
         || [job_meta::HEALTHCHECK_META, job_meta::PULL_POLICY_META].contains(&key)
         || [job_meta::NAMES_META, job_meta::DEPENDENCIES_DIGEST_META].contains(&key)
         || [job_meta::SLEEP_META, job_meta::AFTER_META, job_meta::IGNORE_PATHS_META].contains(&key)
-        // See `grant::is_revoked` for the exception.
-|| key == job_meta::HOST_PATHS_META
-|| container::LIVE_META.contains(&key)
+        // See `grant::replaces` for the exceptions.
+        || key == job_meta::HOST_PATHS_META
+        || container::LIVE_META.contains(&key)
 }
 
 /// Whether the list in the task's `key` has this entry.

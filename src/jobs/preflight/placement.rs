@@ -116,7 +116,9 @@ fn unmeetable_constraint(one: &Constraint, nodes: &[&Arc<Node>]) -> Option<Strin
         "${attr.driver.docker.volumes.enabled}" => {
             "set `volumes { enabled = true }` in the agent's `plugin \"docker\"` block"
         }
-        "${attr.stead.network.isolation}" => "upgrade stead on the node",
+        "${attr.stead.network.isolation}" | "${attr.stead.driver.grants}" => {
+            "upgrade stead on the node"
+        }
         left if is_unset && left.starts_with("${meta.") => {
             "no node has this key; set it with `stead node meta apply`, or remove the constraint"
         }

@@ -166,6 +166,12 @@ fn host_sysctl(subject: Subject<'_>) -> Option<String> {
         && NetworkMode::of(subject.task) != NetworkMode::Interpolated;
     let mut names = items(config, "sysctl").iter().filter_map(Value::as_object).flat_map(Map::keys);
     let name = names.find(|name| is_host && name.starts_with("net."))?;
+    // The runtime refuses it, as Docker's does, so no grant helps.
+    if project::is_project(subject.job) {
+        return Some(format!(
+            "sysctl {name:?} would change the host's network; hint: set it in the host's /etc/sysctl.d"
+        ));
+    }
     let is_denied = |node: &Node| {
         let settings = settings_on(node, subject.task);
         settings.is_some_and(|found| found.safe_defaults && !found.allow_privileged)

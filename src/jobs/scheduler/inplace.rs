@@ -44,7 +44,7 @@ pub fn must_replace(old: &Job, new: &Job, name: &str) -> bool {
                     || (keeps_only_first && first_config(before) == first_config(task));
                 !has_same_config
                     || task_differs(before, task)
-                    || stead_model::grant::is_revoked(before, task)
+                    || stead_model::grant::replaces(before, task)
                     || meta(old, a, before) != meta(new, b, task)
             }
         })

@@ -75,7 +75,7 @@ pub fn risks(old: &Job, new: &Job, facts: &Facts) -> Vec<Risk> {
         if ports::joins_host(old, service) {
             add(Kind::Opens, "joins the host's network, with every port on which it listens");
         }
-        let gained = rights::gained(old, service);
+        let gained = rights::gained(old, service, true);
         if !gained.is_empty() {
             add(Kind::NewRights, &format!("gets {}", gained.join(", ")));
         }
@@ -111,14 +111,14 @@ pub fn risks(old: &Job, new: &Job, facts: &Facts) -> Vec<Risk> {
 }
 
 /// Returns a risk for each service of an admitted job that uses its [grant] for more than in the
-/// `old` job. A grant of only host paths counts `with_paths`.
+/// `old` job. Host paths, and requests that the job already had, count only if `is_strict`.
 #[doc(hidden)]
-pub fn new_grants(old: Option<&Job>, new: &Job, with_paths: bool) -> Vec<Risk> {
+pub fn new_grants(old: Option<&Job>, new: &Job, is_strict: bool) -> Vec<Risk> {
     let none = Job::default();
     let old = old.unwrap_or(&none);
     let risk = |service: Service<'_>| {
-        grant::rights(service.task).find(|it| with_paths || *it != grant::HOST_PATHS)?;
-        let (name, mut gained) = (&service.task.name, rights::gained(old, service));
+        grant::rights(service.task).find(|it| is_strict || *it != grant::HOST_PATHS)?;
+        let (name, mut gained) = (&service.task.name, rights::gained(old, service, is_strict));
         if grant::has(service.task, grant::RAW_SOCKETS) && ports::joins_host(old, service) {
             gained.push("the capability NET_RAW in the host's network".to_owned());
         }

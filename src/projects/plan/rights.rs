@@ -2,7 +2,6 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use std::collections::BTreeSet;
 use std::path::{Component, Path};
 
 use stead_model::bind_mount::{BindMount, bind_mounts};
@@ -11,10 +10,6 @@ use stead_model::{Job, grant, isolation, project};
 
 use crate::data::{HARMLESS, is_system};
 use crate::service::Service;
-
-fn privileges(service: Service<'_>) -> BTreeSet<String> {
-    grant::privileges(service.group, service.task).into_keys().collect()
-}
 
 fn binds(service: Service<'_>) -> impl Iterator<Item = BindMount<'_>> {
     service
@@ -25,14 +20,22 @@ fn binds(service: Service<'_>) -> impl Iterator<Item = BindMount<'_>> {
         .filter(move |it| grant::is_host_path(service.task, it.source))
 }
 
-/// Describes the rights that `service` did not have in the `old` job.
-pub(crate) fn gained(old: &Job, service: Service<'_>) -> Vec<String> {
+/// Describes the rights that `service` did not have in the `old` job. If `is_strict`, these include
+/// the requests of that job which are granted only now.
+pub(crate) fn gained(old: &Job, service: Service<'_>, is_strict: bool) -> Vec<String> {
     let former = service.find_in(old);
-    let before = former.map(privileges).unwrap_or_default();
-    if before.contains(grant::ALL_PRIVILEGES) {
+    let is_new = |right: &str| {
+        is_strict
+            && grant::has(service.task, right)
+            && former.is_some_and(|it| !grant::has(it.task, right))
+    };
+    let mut before = former.map(|it| grant::privileges(it.task)).unwrap_or_default();
+    before.retain(|_, right| !right.as_deref().is_some_and(is_new));
+    if before.contains_key(grant::ALL_PRIVILEGES) {
         return Vec::new();
     }
-    let mut found: Vec<_> = privileges(service).difference(&before).cloned().collect();
+    let mut found: Vec<_> =
+        grant::privileges(service.task).into_keys().filter(|it| !before.contains_key(it)).collect();
     if isolation::is_isolated(old)
         && !isolation::is_isolated(service.job)
         && grant::has(service.task, grant::RAW_SOCKETS)

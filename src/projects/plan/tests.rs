@@ -63,7 +63,6 @@ fn each_edit_has_its_risk_also_across_a_rename() {
         ("", "devices: [/dev/dri]", Some(Kind::NewRights)),
         ("", "pid: host", Some(Kind::NewRights)),
         ("", "post_start: [{command: a, privileged: true}]", Some(Kind::NewRights)),
-        ("network_mode: host", "network_mode: host, sysctls: [net.a=1]", Some(Kind::NewRights)),
     ] {
         for name in ["web", "site"] {
             let found = kinds(

@@ -12,15 +12,17 @@ within() { stead compose -p "$1" exec -T a sh -ec "$2"; }
 as() { STEAD_ADDR=http://127.0.0.1:4646 STEAD_TOKEN=$1 "${@:2}"; }
 configure() { printf 'plugin "docker" {\nconfig {\n%b\n}\n}\n' "$1" >"$WORK/scenario.hcl" && restart_agent TERM; }
 
-service 'cap_add: [NET_ADMIN]'
+service 'cap_add: [NET_ADMIN], sysctls: [net.ipv4.ip_forward=1]'
 prints 'requests the capability NET_ADMIN' up vpn -dry-run
 up vpn
 within vpn 'ip link set lo mtu 1500; ping -c 1 127.0.0.1'
 stead compose -p vpn run --rm -T a ip link set lo mtu 1400
 refuses allow_privileged stead compose -p vpn exec -T --privileged a true
-service 'network_mode: host, pid: host, sysctls: [net.ipv4.ip_default_ttl=65]'
+service 'network_mode: host, sysctls: [net.ipv4.ip_default_ttl=65]'
+refuses sysctl.d up host -dry-run
+service 'network_mode: host, pid: host'
 up host
-within host 'ping -c 1 127.0.0.1; grep 65 /proc/sys/net/ipv4/ip_default_ttl'
+within host 'ping -c 1 127.0.0.1'
 service 'volumes: [/var/run/docker.sock:/s]'
 echo 'x-stead-isolate: false' >>compose.yaml
 up socket
@@ -38,6 +40,10 @@ stead job stop -purge -detach copy
 service 'network_mode: host'
 up dhcp
 refuses 'role Admin' as "$operator" stead job stop dhcp
+stead job inspect dhcp >"$WORK/copy.json"
+as "$writer" stead job run -json "$WORK/copy.json"
+eventually refuses 'permission denied' within dhcp 'ping -c 1 127.0.0.1'
+prints 'a +unchanged' up dhcp -dry-run
 
 # A push is held, even in a project that holds no other risk.
 service 'init: false'

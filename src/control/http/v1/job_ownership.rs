@@ -88,7 +88,8 @@ pub(crate) fn restrict(
     submitter: Submitter,
     warnings: &mut MultiError,
 ) -> Vec<String> {
-    grant::admit(job, submitter.is_operator && submitter.safe_defaults);
+    let stored = state.job(&job.key());
+    grant::admit(job, stored.map(|it| &**it), submitter.is_operator && submitter.safe_defaults);
     if submitter.is_operator {
         return Vec::new();
     }

@@ -310,7 +310,7 @@ fn warnings(job: &Job, stored: Option<&Job>, options: &Options) -> Vec<Diagnosti
     // Later additions are among the risks of their change.
     let is_new = stored.is_none() && !job.id.contains(stead_model::project::ONE_OFF_INFIX);
     for (group, task) in image_pin::tasks(job).filter(|_| is_new) {
-        let mut all: Vec<_> = grant::privileges(group, task).into_keys().collect();
+        let mut all: Vec<_> = grant::privileges(task).into_keys().collect();
         if group.network_mode() == "host" && grant::needs_raw_sockets(job, group, task) {
             all.push("Docker's default of NET_RAW in the host's network".to_owned());
         }
