@@ -96,7 +96,7 @@ pub(crate) fn restrict(
     for group in &mut job.task_groups {
         group.meta.remove(HOST_LINKS_META);
     }
-    for warning in subnet_warnings(job) {
+    for warning in subnet_warnings(state, job) {
         warnings.push(warning);
     }
     let mut problems: Vec<String> = shared_variable_path(state, job).into_iter().collect();
@@ -121,14 +121,22 @@ pub(crate) fn restrict(
 }
 
 /// Returns the effects on a project whose submitter may not add routes or links to the host.
-fn subnet_warnings(job: &Job) -> BTreeSet<String> {
+fn subnet_warnings(state: &State, job: &Job) -> BTreeSet<String> {
+    // The node lets any job join a subnet that an operator's job has put on the bridge.
+    let is_on_bridge = |name: &str| {
+        (state.jobs().filter(|it| it.namespace == job.namespace && it.id != job.id && !it.stop))
+            .flat_map(|other| &other.task_groups)
+            .filter(|group| group.count > 0 && stead_model::job_meta::host_links(group).is_set())
+            .filter_map(|group| Endpoint::of(group).networks.remove(name))
+            .any(|it| !it.subnets.is_empty() && it.lan.is_none())
+    };
     // A one-off container inherits the subnets of its project.
     let groups = job.task_groups.iter().filter(|it| it.count > 0 && !project::is_one_off(job));
     let mut found = BTreeSet::new();
     for (name, network) in groups.flat_map(|group| Endpoint::of(group).networks) {
         let effect =
             if network.is_required(job) { "will not start" } else { "use the node's subnet" };
-        found.extend((!network.subnets.is_empty()).then(|| {
+        found.extend((!network.subnets.is_empty() && !is_on_bridge(&name)).then(|| {
             format!("`ipam` of network {name:?} needs a management token, so its services {effect}")
         }));
     }
