@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use stead_api::admission::MultiError;
 use stead_model::endpoint::{Endpoint, HOST_LINKS_META};
-use stead_model::{Job, JobKey, grant, host_image, project};
+use stead_model::{Job, JobKey, TaskGroup, grant, host_image, job_meta, project};
 use stead_server::secrets::implicit_acl;
 use stead_state::State;
 
@@ -93,8 +93,12 @@ pub(crate) fn restrict(
     if submitter.is_operator {
         return Vec::new();
     }
+    // For a one-off container, the key also opens the network namespaces of privileged services.
+    let former = stored.filter(|_| !project::is_one_off(job));
     for group in &mut job.task_groups {
-        group.meta.remove(HOST_LINKS_META);
+        if !former.is_some_and(|former| has_permitted_subnets(former, group)) {
+            group.meta.remove(HOST_LINKS_META);
+        }
     }
     for warning in subnet_warnings(state, job) {
         warnings.push(warning);
@@ -120,18 +124,27 @@ pub(crate) fn restrict(
     problems
 }
 
+/// Returns whether `group` requests exactly the bridge subnets that it was permitted in `stored`.
+fn has_permitted_subnets(stored: &Job, group: &TaskGroup) -> bool {
+    let endpoint = Endpoint::of(group);
+    let mut permitted = stored.task_groups.iter().filter(|it| job_meta::host_links(it).is_set());
+    endpoint.networks.values().all(|network| network.lan.is_none())
+        && permitted.any(|former| former.name == group.name && Endpoint::of(former) == endpoint)
+}
+
 /// Returns the effects on a project whose submitter may not add routes or links to the host.
 fn subnet_warnings(state: &State, job: &Job) -> BTreeSet<String> {
     // The node lets any job join a subnet that an operator's job has put on the bridge.
     let is_on_bridge = |name: &str| {
         (state.jobs().filter(|it| it.namespace == job.namespace && it.id != job.id && !it.stop))
             .flat_map(|other| &other.task_groups)
-            .filter(|group| group.count > 0 && stead_model::job_meta::host_links(group).is_set())
+            .filter(|group| group.count > 0 && job_meta::host_links(group).is_set())
             .filter_map(|group| Endpoint::of(group).networks.remove(name))
             .any(|it| !it.subnets.is_empty() && it.lan.is_none())
     };
     // A one-off container inherits the subnets of its project.
     let groups = job.task_groups.iter().filter(|it| it.count > 0 && !project::is_one_off(job));
+    let groups = groups.filter(|group| !job_meta::host_links(group).is_set());
     let mut found = BTreeSet::new();
     for (name, network) in groups.flat_map(|group| Endpoint::of(group).networks) {
         let effect =
