@@ -94,7 +94,8 @@ pub(crate) struct LocalImage {
     pub(crate) manifest: Option<Digest>,
     pub(crate) config: Vec<u8>,
     /// Base layer first, each with the blob digest from the manifest, if there is one.
-    pub(crate) layers: Vec<(Option<Digest>, FileRange)>,
+    /// A missing layer is an error only if the store lacks it too.
+    pub(crate) layers: Vec<(Option<Digest>, Result<FileRange, LocalError>)>,
 }
 
 /// A directory or tar archive that contains images.
@@ -321,10 +322,8 @@ impl ArchiveSource {
         };
         let layers = layers
             .iter()
-            .map(|layer| {
-                Ok((Some(layer.digest), self.file_range(&Self::blob_path(&layer.digest))?))
-            })
-            .collect::<Result<_, LocalError>>()?;
+            .map(|layer| (Some(layer.digest), self.file_range(&Self::blob_path(&layer.digest))))
+            .collect();
         Ok(LocalImage {
             names,
             manifest: Some(chosen.digest),
@@ -347,9 +346,7 @@ impl ArchiveSource {
             names: saved.repo_tags.clone().unwrap_or_default(),
             manifest: None,
             config: self.bytes(&saved.config)?,
-            layers: layers
-                .map(|path| Ok((None, self.file_range(path)?)))
-                .collect::<Result<_, LocalError>>()?,
+            layers: layers.map(|path| (None, self.file_range(path))).collect(),
         })
     }
 }

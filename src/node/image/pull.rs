@@ -60,7 +60,7 @@ struct PullPlan {
 
 enum LayerSource {
     Remote(Arc<RemoteImage>, Descriptor),
-    Local(Option<Digest>, FileRange),
+    Local(Option<Digest>, Result<FileRange, LocalError>),
 }
 
 /// Resolves `request` at its source and pulls the image. `guard` is the name's fetch lock, if the
@@ -431,6 +431,8 @@ async fn layer(
             unpacked
         }
         LayerSource::Local(digest, range) => {
+            let range =
+                range.map_err(|source| ImageError::Local { image: image.to_owned(), source })?;
             progress.emit(Event::Started { layer: diff_id, bytes: Some(range.length) });
             let expected = Expected { blob: digest.map(|digest| (digest, range.length)), diff_id };
             unpack(inner, image, range, expected, progress).await
