@@ -63,6 +63,10 @@ fn host_source(subject: Subject<'_>, mount: BindMount<'_>) -> Option<HostCheck> 
     if is_data_dir || is_socket_path(source) || may_be_created(subject, source) {
         return None;
     }
+    // The node provides imported volumes there.
+    if source.ancestors().any(|dir| dir.ends_with("docker/volumes")) {
+        return None;
+    }
     let hint = "create it on the node, or correct the path";
     let start = outcome(subject.task, mount);
     let warning = format!("{start} exists on no node that it may use; hint: {hint}");

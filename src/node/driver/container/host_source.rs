@@ -12,8 +12,9 @@ use nix::errno::Errno;
 use nix::sys::stat::{Mode, mkdirat};
 use stead_sys::mount_table::open_without_symlinks;
 
-use super::plan::{ContainerPlan, MissingSourcePolicy};
+use super::plan::{ContainerPlan, MissingSourcePolicy, PlannedMount, Source};
 use super::rootfs;
+use crate::Mount;
 use crate::plan::{Plan, PlanKind};
 
 /// Linux's limit for one path.
@@ -64,6 +65,37 @@ impl HostSource {
 }
 
 impl Plan {
+    /// Adds the mounts that `expand` returns for the source of each bind mount. Their targets are
+    /// relative to that mount, and an empty one replaces it.
+    #[doc(hidden)]
+    pub fn expand_binds(
+        &mut self,
+        mut expand: impl FnMut(&Path) -> io::Result<Vec<Mount>>,
+    ) -> io::Result<()> {
+        let PlanKind::Container(plan) = &mut self.work else { return Ok(()) };
+        let written = plan.mounts.clone();
+        for (index, outer) in written.iter().enumerate() {
+            let Source::Host(source) = &outer.source else { continue };
+            for Mount { source, target, read_only, .. } in expand(source)? {
+                let mount = PlannedMount {
+                    source: Source::Host(source),
+                    target: outer.target.components().chain(target.components()).collect(),
+                    read_only: read_only || outer.read_only,
+                    ..outer.clone()
+                };
+                let is_hidden = written.iter().any(|it| {
+                    mount.target.starts_with(&it.target) && !outer.target.starts_with(&it.target)
+                });
+                if mount.target == outer.target {
+                    plan.mounts[index] = mount;
+                } else if !is_hidden {
+                    plan.mounts.push(mount);
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Sets the checked result of [`HostSource::resolve`] for the mounts of `source`, or the error
     /// with which they fail.
     pub fn set_real_source(&mut self, source: PathBuf, real: Result<PathBuf, String>) {

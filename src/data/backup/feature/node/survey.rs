@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 use stead_client::ClientEndpoint;
 use stead_client::volume::access::{DynamicVolume, RunningTask, is_on_network_share};
+use stead_client::volume::host::imported;
 use stead_driver::HostMount;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Allocation, JobType, image_volume};
@@ -184,6 +185,7 @@ async fn take(
     if purpose == Purpose::Snapshot {
         uses::adopt_options(&mut live, &uses);
     }
+    follow_imports(local, &volumes, &mut uses);
     uses.append(&mut live);
     uses.retain(
         |it| !matches!(&it.source, Source::Unsupported { reason, .. } if reason == uses::EPHEMERAL),
@@ -232,6 +234,22 @@ async fn take(
         skip_unfilled(local.client, &mut survey.volumes);
     }
     Ok(survey)
+}
+
+/// Points the binds of Docker's volume directory at the data that their tasks get.
+fn follow_imports(local: &Local<'_>, volumes: &[Volume], uses: &mut [Use]) {
+    for Use { job, source, .. } in uses {
+        if let Source::Path(path) = source
+            && let Some(moved) =
+                imported::successor(&local.client.settings().state_dir, &job.namespace, path)
+        {
+            let own = volumes.iter().filter(|it| it.item.namespace == job.namespace);
+            let own = own.map(|it| (it.item.name.clone(), it.path().to_owned())).collect();
+            if let Some(current) = imported::locate(&own, &moved) {
+                *path = current;
+            }
+        }
+    }
 }
 
 /// Returns the directories that `paths` leave through the symlink of a task, which may be gone.
@@ -390,6 +408,7 @@ fn live_uses(local: &Local<'_>, user: &User, purpose: Purpose) -> Vec<Use> {
             }
         } else if is_in(path, "private")
             || is_in(path, "csi")
+            || is_in(path, imported::VIEWS_DIR)
             || path.starts_with(&settings.alloc_dir)
         {
             return None;

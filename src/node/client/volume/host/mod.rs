@@ -17,6 +17,8 @@ mod calls;
 mod file_server;
 pub(crate) mod image;
 pub(crate) mod image_content;
+#[doc(hidden)]
+pub mod imported;
 mod maintenance;
 mod mkdir;
 mod mounts;

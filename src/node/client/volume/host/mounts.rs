@@ -137,7 +137,8 @@ pub(crate) async fn prepare_named(
         };
         Box::pin(prepared).await.map_err(|reason| failed(task, reason))?;
     }
-    Ok(())
+    let followed = Box::pin(super::imported::follow(client, &alloc.namespace, plan)).await;
+    followed.map_err(|error| failed(task, format!("failed to find the imported volumes: {error}")))
 }
 
 /// Creates a directory that is removed with the allocation.
