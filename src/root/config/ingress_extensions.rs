@@ -1,7 +1,7 @@
 //! Resolves the part of the `ingress` block that [`Config`](crate::Config) has no field for.
 //! Pure: no I/O, clock or randomness.
 
-use stead_routes::extensions::{EntryOptions, SettingsExtensions};
+use stead_routes::extensions::{EntryOptions, ExtendedSettings, SettingsExtensions};
 
 use super::error::Result;
 use super::settings::Settings;
@@ -12,6 +12,15 @@ pub fn ingress_extensions(
     ingress: &stead_routes::Settings,
 ) -> Result<SettingsExtensions> {
     resolve(&super::changes::merge(files)?, ingress)
+}
+
+/// Returns the settings of the routes in `files`, as if the ingress were enabled.
+#[doc(hidden)]
+pub fn route_settings(files: &[(String, String)]) -> Result<ExtendedSettings> {
+    let merged = super::changes::merge(files)?;
+    let mut settings = ExtendedSettings::from(super::ingress::resolve(&merged)?);
+    settings.extensions = resolve(&merged, &settings.base)?;
+    Ok(settings)
 }
 
 pub(super) fn resolve(

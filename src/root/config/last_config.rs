@@ -45,6 +45,12 @@ pub fn save(data_dir: &Path, options: &Options, files: &[(String, String)]) -> i
     write_atomic(&path, &copy, 0o600)
 }
 
+/// Returns the `-config` arguments of the agent that last started with `data_dir`.
+#[doc(hidden)]
+pub fn paths(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
+    Ok(serde_json::from_slice::<LastConfig>(&fs::read(data_dir.join(FILE))?)?.paths)
+}
+
 /// Finds a substitute for the invalid `files`.
 pub fn fallback(options: &Options, files: &[(String, String)]) -> Fallback {
     let named = files.iter().rev().find_map(|(_, text)| scan_data_dir(text));

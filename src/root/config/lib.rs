@@ -71,7 +71,7 @@ pub use changes::changed_settings;
 pub use client::ClientRole;
 pub use error::ConfigError;
 pub use extensions::Extensions;
-pub use ingress_extensions::ingress_extensions;
+pub use ingress_extensions::{ingress_extensions, route_settings};
 pub use options::Options;
 pub use private_paths::private_paths;
 pub use process::ProcessConfig;

@@ -43,6 +43,14 @@ impl Traefik {
         if self.names("entrypoints.").is_empty() {
             return String::new();
         }
+        let title = format!("# To replace Traefik (job {:?}), review and uncomment:", self.job);
+        let commented = |line: String| format!("{}\n", Comment(line.trim_end()));
+        [title].into_iter().chain(self.block()).map(commented).collect()
+    }
+
+    /// Returns the lines of the block.
+    #[doc(hidden)]
+    pub fn block(&self) -> Vec<String> {
         let mut lines = vec!["traefik_tags = true".to_owned()];
         for provider in ["nomad", "consulcatalog", "docker"] {
             if let Some(rule) = self.text(&format!("providers.{provider}.defaultrule")) {
@@ -62,9 +70,7 @@ impl Traefik {
         for name in self.names("http.middlewares.") {
             lines.extend(self.middleware(name));
         }
-        let title = format!("# To replace Traefik (job {:?}), review and uncomment:", self.job);
-        let commented = |line: String| format!("{}\n", Comment(line.trim_end()));
-        [title].into_iter().chain(hcl_block("ingress", &lines)).map(commented).collect()
+        hcl_block("ingress", &lines)
     }
 
     /// Returns our name for an entry point.

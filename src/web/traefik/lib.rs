@@ -7,6 +7,7 @@
 //! Pure: no I/O, clock or randomness.
 
 mod block;
+mod container;
 mod read;
 #[cfg(test)]
 mod tests;

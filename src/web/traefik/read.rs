@@ -44,10 +44,7 @@ impl Traefik {
         let words = lists
             .flat_map(|it| it.as_array().map_or_else(|| std::slice::from_ref(it), Vec::as_slice));
         let line: String = words.filter_map(Value::as_str).flat_map(|word| [" ", word]).collect();
-        for flag in fill(&line, group, ("${", "}")).split(" --").skip(1) {
-            let (path, value) = flag.split_once(['=', ' ']).unwrap_or((flag, ""));
-            self.set(path, value.trim_matches(['"', '\'', '\\', ' ', '\n']));
-        }
+        self.read_flags(&fill(&line, group, ("${", "}")));
         for (name, value) in &task.env {
             self.read_variable(name, &fill(value, group, ("${", "}")));
         }
@@ -65,7 +62,14 @@ impl Traefik {
         }
     }
 
-    fn read_variable(&mut self, name: &str, value: &str) {
+    pub(super) fn read_flags(&mut self, line: &str) {
+        for flag in line.split(" --").skip(1) {
+            let (path, value) = flag.split_once(['=', ' ']).unwrap_or((flag, ""));
+            self.set(path, value.trim_matches(['"', '\'', '\\', ' ', '\n']));
+        }
+    }
+
+    pub(super) fn read_variable(&mut self, name: &str, value: &str) {
         if let Some(path) = name.strip_prefix("TRAEFIK_") {
             self.set(&path.replace('_', "."), value.trim().trim_matches(['"', '\'']));
         }
@@ -115,7 +119,7 @@ impl Traefik {
         }
     }
 
-    fn set(&mut self, path: &str, value: &str) {
+    pub(super) fn set(&mut self, path: &str, value: &str) {
         let is_long = path.len() > MAX_PATH_BYTES || value.len() > MAX_VALUE_BYTES;
         if is_long || self.values.len() >= MAX_SETTINGS {
             self.is_incomplete = true;

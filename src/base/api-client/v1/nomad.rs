@@ -181,6 +181,7 @@ routes! {
     members() = GET "agent/members" -> Members;
     monitor() = GET "agent/monitor" -> StreamFrame;
     export_log() = GET "agent/monitor/export" -> StreamFrame;
+    reload() = PUT "agent/reload" -> Ignored;
     agent() = GET "agent/self" -> AgentSelf;
     servers() = GET "agent/servers" -> Vec<String>;
     set_servers() = PUT "agent/servers" -> Ignored;
