@@ -35,6 +35,30 @@ fn changed_files_and_pinned_images_arrive() {
 }
 
 #[test]
+fn dependent_projects_keep_their_networks_and_data_paths() {
+    run("dependencies");
+}
+
+#[test]
+fn a_different_response_returns_the_project_to_docker() {
+    run("differences");
+}
+
+#[test]
+fn the_ingress_replaces_traefik_with_its_passwords() {
+    if conda_program("traefik").is_some() {
+        run("ingress");
+    }
+}
+
+#[test]
+fn layers_that_docker_omits_are_pulled() {
+    if require_program("docker-registry") {
+        run("incomplete-image");
+    }
+}
+
+#[test]
 fn failures_and_interrupts_return_the_project_to_docker() {
     run("failures");
 }

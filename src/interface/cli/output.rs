@@ -7,9 +7,10 @@
 //! and [`finish`] reports it. A closed pipe is not a failure.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock};
 
 use stead_sys::text;
 use tokio::sync::Notify;
@@ -27,6 +28,19 @@ static IS_TEMPLATED: AtomicBool = AtomicBool::new(false);
 static IS_CLOSED: AtomicBool = AtomicBool::new(false);
 /// Whether lines go to stderr instead of stdout.
 static IS_DIVERTED: AtomicBool = AtomicBool::new(false);
+
+/// The notes that were written since [`omit_repeated_notes`].
+static NOTES: OnceLock<Mutex<BTreeSet<String>>> = OnceLock::new();
+
+/// Has [`note`] write each text once, for a command that runs other commands.
+pub(super) fn omit_repeated_notes() {
+    NOTES.get_or_init(Mutex::default);
+}
+
+/// Counts a note as written, and returns whether it is new.
+pub(super) fn omit_note(text: String) -> bool {
+    NOTES.get().and_then(|notes| notes.lock().ok()).is_none_or(|mut notes| notes.insert(text))
+}
 
 /// Sends the output of [`line()`] to stderr until it is dropped.
 pub(super) struct Diversion;
@@ -120,7 +134,9 @@ pub(super) fn raw_error(bytes: &[u8]) {
 /// Writes a diagnostic line to stderr, escaped like [`line()`].
 pub fn note(text: impl AsRef<str>) {
     let text = text::escape_controls(text.as_ref(), &['\n', '\t']);
-    writeln!(io::stderr().lock(), "{text}").unwrap_or_default();
+    if omit_note(text.to_string()) {
+        writeln!(io::stderr().lock(), "{text}").unwrap_or_default();
+    }
 }
 
 /// Like [`note`], with the priority of an error in the systemd journal.

@@ -33,7 +33,7 @@ fn api_error(error: ClientError) -> ApiError {
 }
 
 /// Converts an error, and prints its diagnostics.
-pub(super) fn failure(error: Error) -> Failure {
+pub(crate) fn failure(error: Error) -> Failure {
     match error {
         Error::Invalid(diagnostics) => project::rejected(&diagnostics),
         Error::Failed(ApiError { message, hint, .. }) => {

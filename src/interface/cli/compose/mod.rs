@@ -45,6 +45,7 @@ mod volumes;
 
 use super::connection::Connection;
 use super::exit::Outcome;
+pub(crate) use api::failure;
 pub(crate) use progress::unplaced;
 use project::ProjectArgs;
 pub(crate) use project::{Disk, job_of};

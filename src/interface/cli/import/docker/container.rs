@@ -3,10 +3,14 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
+use std::path::Path;
+
+use stead_client::volume::host::imported::reaches;
+use stead_model::docker_socket::is_socket_path;
 
 use super::Projects;
 pub(super) use super::inspect::Container;
-use super::inspect::{Binding, Config, Endpoint};
+use super::inspect::{Binding, Config, Endpoint, Mount};
 
 /// Whether Docker has generated this name of a volume.
 pub(super) fn is_anonymous(name: &str) -> bool {
@@ -80,10 +84,56 @@ impl Container {
         names.find(|name| other.networks().any(|(it, _)| it == name))
     }
 
+    pub(super) fn binds(&self) -> impl Iterator<Item = &Mount> {
+        self.mounts.iter().filter(|mount| mount.kind == "bind")
+    }
+
+    pub(super) fn has_socket(&self) -> bool {
+        self.binds().any(|mount| is_socket_path(&mount.source))
+    }
+
+    pub(super) fn is_traefik(&self) -> bool {
+        let program = self.config.entrypoint.iter().chain(&self.config.cmd).take(1);
+        let title = self.config.labels.get("org.opencontainers.image.title");
+        let mut names = program
+            .chain([&self.config.image])
+            .chain(title)
+            .filter_map(|it| it.rsplit('/').next()?.split([':', '@']).next());
+        self.is_running() && names.any(|name| name.eq_ignore_ascii_case("traefik"))
+    }
+
+    /// Whether it is a Traefik, and `other` has labels for it.
+    pub(super) fn routes_to(&self, other: &Self) -> bool {
+        let mut labels = other.config.labels.iter();
+        self.is_traefik()
+            && labels.any(|(key, value)| key.starts_with("traefik.") && value != "false")
+    }
+
+    /// Whether its variables or arguments have a name by which it reaches `other`.
+    pub(super) fn mentions(&self, other: &Self) -> bool {
+        let shared = other.networks().filter(|(name, _)| self.networks().any(|it| it.0 == *name));
+        let names: Vec<&str> = shared
+            .flat_map(|(_, it)| it.aliases.iter().map(String::as_str).chain([other.name()]))
+            .collect();
+        let texts = self.config.env.iter().chain(&self.config.cmd).chain(&self.config.entrypoint);
+        let mut words =
+            texts.flat_map(|it| it.split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c)));
+        words.any(|word| names.contains(&word))
+    }
+
+    /// Whether it mounts a volume of `other`, by name or by path.
+    fn uses_volume_of(&self, other: &Self) -> bool {
+        other.mounts.iter().filter(|it| it.kind == "volume").any(|volume| {
+            let dir = Path::new(&volume.source);
+            self.volumes().any(|(name, _)| name == volume.name)
+                || (dir.is_absolute() && self.binds().any(|it| reaches(Path::new(&it.source), dir)))
+        })
+    }
+
     /// Whether the two can only move together.
     pub(super) fn is_tied_to(&self, other: &Self) -> bool {
-        self.common_network(other).is_some()
-            || self.volumes().any(|(name, _)| other.volumes().any(|(it, _)| it == name))
+        let needs = |one: &Self, two: &Self| one.uses_volume_of(two) || one.routes_to(two);
+        self.common_network(other).is_some() || needs(self, other) || needs(other, self)
     }
 }
 
@@ -111,7 +161,7 @@ pub(super) fn projects(all: &[Container]) -> Projects {
     projects
 }
 
-/// Splits projects into the smallest batches that share no volume or network with each other.
+/// Splits projects into the smallest batches that are not tied to each other.
 pub(super) fn batches(projects: Projects) -> Vec<Projects> {
     let mut batches: Vec<Projects> = Vec::new();
     for (name, own) in projects {

@@ -56,19 +56,35 @@ pub(super) fn differences(
         found.push("user".to_owned());
     }
     for port in container.bindings().filter_map(|(_, it)| it.host_port.parse::<u16>().ok()) {
-        let mut ranges = service.ports.iter().filter_map(|it| it.published);
         let is_published = port > 0 && container.host.network_mode != "host";
-        if is_published && !ranges.any(|it| (it.first..=it.last).contains(&port)) {
+        if is_published && !has_port(service, port) {
             found.push(format!("port {port}"));
         }
     }
     for mount in container.mounts.iter().filter(|it| !has_mount(project, service, it)) {
         found.push(format!("mount at {}", mount.destination));
     }
+    for (name, _) in container.networks().filter(|it| !has_network(project, service, it.0)) {
+        found.push(format!("network {name}"));
+    }
     found
 }
 
-fn has_mount(project: &Project, service: &Service, actual: &inspect::Mount) -> bool {
+pub(super) fn has_port(service: &Service, port: u16) -> bool {
+    service
+        .ports
+        .iter()
+        .filter_map(|it| it.published)
+        .any(|it| (it.first..=it.last).contains(&port))
+}
+
+/// The files lack a network that `docker network connect` has added.
+pub(super) fn has_network(project: &Project, service: &Service, name: &str) -> bool {
+    service.networks.keys().filter_map(|key| project.networks.get(key)).any(|it| it.name == name)
+        || service.network_mode.as_ref().is_some_and(|mode| mode.as_str() == name)
+}
+
+pub(super) fn has_mount(project: &Project, service: &Service, actual: &inspect::Mount) -> bool {
     let (target, name) = (Path::new(&actual.destination), actual.name.as_str());
     let mounts = stead_compose::convert::mounts_of(project, service, 0);
     match mounts.into_iter().find(|(mount, _)| Path::new(&mount.target) == target) {

@@ -50,8 +50,12 @@ impl Docker {
             ))
             .hint("run this command on Docker's host"));
         }
+        Ok(Self::at(address))
+    }
+
+    pub(super) fn at(address: String) -> Self {
         let client = Client::new(ClientConfig { address, ..ClientConfig::default() });
-        Ok(Self(client.with_header("Content-Type", "application/json".to_owned())))
+        Self(client.with_header("Content-Type", "application/json".to_owned()))
     }
 
     /// Reads an object. Returns the zero value if it does not exist.

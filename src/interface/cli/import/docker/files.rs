@@ -24,6 +24,8 @@ pub(super) struct Source {
     pub generated: BTreeMap<String, String>,
     /// Whether `-f` has selected the files, or they have the project's name by default.
     pub is_named_by_files: bool,
+    /// The projects of one stage start together, after those of the earlier ones.
+    pub stage: usize,
     options: LoadOptions,
 }
 
@@ -43,7 +45,35 @@ pub(super) fn labelled(containers: &[Container], key: &str) -> Vec<PathBuf> {
     paths.map(|path| Path::new(newest.label("project.working_dir")).join(path)).collect()
 }
 
+/// Sorts the projects into stages. Those that need each other share the last one.
+pub(super) fn staged(mut open: Vec<Source>) -> Vec<Source> {
+    let mut sorted = Vec::new();
+    while !open.is_empty() {
+        let is_ready =
+            |own: &&Source| open.iter().all(|it| it.name() == own.name() || !own.needs(it));
+        let ready: Vec<String> =
+            open.iter().filter(is_ready).map(|it| it.name().to_owned()).collect();
+        let next = open
+            .extract_if(.., |it| ready.is_empty() || ready.iter().any(|name| name == it.name()));
+        let stage = sorted.len();
+        sorted.extend(next.map(|source| Source { stage, ..source }));
+    }
+    sorted
+}
+
 impl Source {
+    /// Whether `other` has a server, the proxy or the definition of a network for this project.
+    fn needs(&self, other: &Self) -> bool {
+        let defines = |name: &str| {
+            other.loaded.project.networks.values().any(|it| !it.external && it.name == name)
+        };
+        let serves = |own: &Container| {
+            other.containers.iter().any(|it| own.mentions(it) || it.routes_to(own))
+        };
+        self.containers.iter().any(serves)
+            || self.loaded.project.networks.values().any(|it| it.external && defines(&it.name))
+    }
+
     pub(super) fn find(
         args: &Args,
         docker: &Inventory,
@@ -106,7 +136,7 @@ impl Source {
         let unnamed = stead_compose::load(files, &LoadOptions { name: None, ..options.clone() });
         let is_named_by_files =
             !args.file.is_empty() || unnamed.is_ok_and(|it| it.project.name == name);
-        Ok(Self { containers, loaded, complete, generated, is_named_by_files, options })
+        Ok(Self { containers, loaded, complete, generated, is_named_by_files, stage: 0, options })
     }
 
     pub(super) fn name(&self) -> &str {

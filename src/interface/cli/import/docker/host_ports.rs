@@ -15,7 +15,7 @@ use super::survey::{Level, Plan};
 /// DHCP, SSDP, WS-Discovery, mDNS and LLMNR. They serve the local link, and containers share them.
 const DISCOVERY_PORTS: [u16; 8] = [67, 68, 546, 547, 1900, 3702, 5353, 5355];
 /// The start of Linux's default range for the ports of clients.
-const FIRST_EPHEMERAL: u16 = 32768;
+pub(super) const FIRST_EPHEMERAL: u16 = 32768;
 
 /// Returns each port with its service, and warns about those that it cannot determine.
 pub(super) async fn find(
@@ -55,7 +55,7 @@ pub(super) async fn find(
     found
 }
 
-async fn pids(cx: &Context<'_>, container: &Container) -> Option<Vec<u32>> {
+pub(super) async fn pids(cx: &Context<'_>, container: &Container) -> Option<Vec<u32>> {
     let top: Top = cx.docker.get(&format!("/containers/{}/top", container.id)).await.ok()?;
     let column = top.titles.iter().position(|title| title == "PID")?;
     top.processes.iter().map(|row| row.get(column)?.parse().ok()).collect()

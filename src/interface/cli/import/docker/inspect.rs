@@ -16,10 +16,10 @@ views! { "PascalCase"
         #[serde(skip)] image: Image,
         #[serde(skip)] json: Value,
     }
-    struct State { running: bool, started_at: String, health: Health }
+    struct State { running: bool, pid: u32, started_at: String, health: Health }
     struct Health { status: String }
     struct Image {
-        id: String, repo_tags: Vec<String>, size: i64, config: Config,
+        id: String, repo_tags: Vec<String>, repo_digests: Vec<String>, size: i64, config: Config,
         #[serde(skip)] json: Value,
     }
     struct Config {
@@ -60,7 +60,9 @@ views! { "PascalCase"
         name: String, driver: String, mountpoint: String, labels: Strings, options: Strings,
     }
 
-    struct NetworkSettings { networks: BTreeMap<String, Endpoint> }
+    struct NetworkSettings {
+        networks: BTreeMap<String, Endpoint>, ports: BTreeMap<String, Option<Vec<Binding>>>,
+    }
     struct Endpoint { aliases: Vec<String>, ipam_config: Addresses, mac_address: String }
     struct Addresses { ipv4_address: String, ipv6_address: String }
     struct Network {
@@ -69,10 +71,10 @@ views! { "PascalCase"
         #[serde(skip)] json: Value,
     }
     struct Ipam { config: Vec<Pool> }
-    struct Pool { subnet: String, gateway: String, ip_range: String }
+    struct Pool { subnet: String, gateway: String, ip_range: String, auxiliary_addresses: Strings }
 
     /// A container in their list, or a layer in the history of an image.
-    struct Listed { id: String, size: i64 }
+    struct Listed { id: String, size: i64, labels: Strings }
     struct Info { security_options: Vec<String>, docker_root_dir: String }
     struct Change { path: String, kind: u64 }
     struct Top { titles: Vec<String>, processes: Vec<Vec<String>> }

@@ -8,8 +8,10 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use stead_compose::project::Condition;
+use stead_client::volume::host::imported::Moved;
+use stead_compose::project::{Condition, Service};
 
+use super::compare::Observed;
 use super::container::Container;
 use super::files::Source;
 use super::inspect::RestartPolicy;
@@ -51,12 +53,24 @@ pub(super) struct Journal {
     pub trash: Vec<String>,
     /// Docker's networks to remove, by name.
     pub networks: BTreeMap<String, Value>,
+    /// The networks that the import has defined in stead.
+    #[serde(default)]
+    pub defined_networks: Vec<String>,
+    #[serde(default)]
+    pub moved: Moved,
+    /// The new file in the agent's configuration.
+    pub ingress_file: Option<PathBuf>,
+    #[serde(default)]
+    pub baseline: Vec<Observed>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Project {
     pub name: String,
+    /// See [`Source::stage`].
+    #[serde(default)]
+    pub stage: usize,
     /// Arguments of `stead compose`.
     pub up: Vec<String>,
     /// Replaces `up` if the containers exist.
@@ -85,8 +99,8 @@ pub(super) struct Original {
 }
 
 impl Original {
-    fn of(source: &Source, container: &Container) -> Self {
-        let mut needed = source.loaded.project.services.iter().flat_map(|it| &it.depends_on);
+    fn of(services: &[Service], container: &Container) -> Self {
+        let mut needed = services.iter().flat_map(|it| &it.depends_on);
         let policy = &container.host.restart_policy;
         let endpoint = |name: &String| {
             let json = &container.json["NetworkSettings"]["Networks"][name];
@@ -139,6 +153,7 @@ impl Project {
         create.push("--no-start".to_owned());
         Self {
             name: source.name().to_owned(),
+            stage: source.stage,
             up: up(cx, plan, source, &started, "--detach"),
             start,
             create: (!stopped.is_empty()).then_some(create),
@@ -163,19 +178,25 @@ impl Journal {
             volumes: plan.volumes.iter().map(|copy| copy.to.clone()).collect(),
             replaced: plan.replaced.values().cloned().collect(),
             networks: plan.networks.clone(),
+            moved: plan.moved.clone(),
+            containers: plan.replaced_proxy.iter().map(|it| Original::of(&[], it)).collect(),
             ..Self::default()
         };
         for source in &plan.sources {
             journal.projects.push(Project::of(cx, plan, source));
-            journal
-                .containers
-                .extend(source.in_start_order().iter().map(|it| Original::of(source, it)));
+            journal.containers.extend(
+                source
+                    .in_start_order()
+                    .iter()
+                    .map(|it| Original::of(&source.loaded.project.services, it)),
+            );
         }
         journal
     }
 
     pub(super) fn names(&self) -> String {
-        self.projects.iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ")
+        let names: BTreeSet<&str> = self.projects.iter().map(|it| it.name.as_str()).collect();
+        Vec::from_iter(names).join(", ")
     }
 
     pub(super) fn load(cx: &Context<'_>) -> Result<Option<Self>> {

@@ -1,13 +1,15 @@
 //! The `import docker` command, which moves projects from the Docker on this host.
 //!
 //! ```text
-//! survey ─▶ copy volumes and images ─▶ stop in Docker ─▶ copy the rest ─▶ start ─▶ observe
+//! survey ─▶ copy volumes and images ─▶ stop in Docker ─▶ copy the rest ─▶ start ─▶ compare
 //!                      └────────────── on a failure or an interrupt: undo ─────────────┘
 //! ```
 //!
-//! Projects that share a volume or a network are one batch, which succeeds or fails as a whole.
+//! Projects that share a volume, a network or a proxy are one batch, which moves as a whole.
 //! Docker's volumes are only read. After a crash, the next run continues from the journal.
 
+mod baseline;
+mod compare;
 mod container;
 mod drift;
 mod engine;
@@ -17,11 +19,14 @@ mod host_ports;
 mod inspect;
 mod journal;
 mod layers;
+mod networks;
+mod probe;
 mod report;
 mod survey;
 mod switch;
 #[cfg(test)]
 mod tests;
+mod traefik;
 mod undo;
 mod volumes;
 
@@ -93,6 +98,15 @@ pub(crate) struct Args {
     /// Publish port 80 or 443 even if the ingress then stops serving other jobs
     #[arg(long)]
     take_ingress_ports: bool,
+    /// Serve Traefik's routes with the ingress, instead of running Traefik
+    #[arg(long)]
+    replace_traefik: bool,
+    /// Seconds for healthy services to respond as they did in Docker
+    #[arg(long, value_name = "SECONDS", default_value_t = 90)]
+    wait_timeout: u64,
+    /// Keep the projects in stead even if they respond differently
+    #[arg(long)]
+    accept_differences: bool,
     /// Accept changed files, lost network peers and the other errors that name this flag
     #[arg(long)]
     force: bool,
@@ -137,6 +151,7 @@ pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
         return Ok(0);
     }
     let cx = Context::new(args, docker, connection).await?;
+    output::omit_repeated_notes();
     let _lock = (!args.dry_run).then(|| cx.lock()).transpose()?;
     let finished = match Journal::load(&cx)? {
         Some(journal) => Box::pin(recover(&cx, journal)).await?,
@@ -154,7 +169,7 @@ pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
     selected.retain(|name, _| !finished.contains(name));
     let (mut ready, mut code) = (Vec::new(), 0);
     for batch in container::batches(selected) {
-        match review(&cx, &inventory, batch.clone()).await {
+        match review(&cx, &inventory, batch.clone(), report::plan).await {
             Ok(plan) => ready.push((batch, plan)),
             Err(failure) => code = print(failure),
         }
@@ -167,10 +182,11 @@ pub(super) async fn run(args: &Args, connection: &Connection) -> Outcome {
         let names: Vec<String> =
             ready.iter().flat_map(|(batch, _)| batch.keys().cloned()).collect();
         cx.confirm(&format!("Stop {} in Docker, and move to stead? [y/N]", names.join(", ")))?;
-        for (index, (batch, plan)) in ready.into_iter().enumerate() {
+        let is_current = args.yes && ready.len() == 1;
+        for (batch, plan) in ready {
             cx.check_interrupt()?;
-            // An earlier batch has used space, and may have added images.
-            let plan = if index == 0 { Ok(plan) } else { review(&cx, &inventory, batch).await };
+            // An earlier batch has used space, and Docker may have changed during the prompt.
+            let plan = if is_current { Ok(plan) } else { review_again(&cx, &batch).await };
             match plan {
                 Ok(plan) => code |= Box::pin(import(&cx, &plan)).await?,
                 Err(failure) => code = print(failure),
@@ -213,29 +229,44 @@ fn select(args: &Args, inventory: &Inventory) -> Projects {
 }
 
 /// Prints the plan of a batch, and fails if it has an error.
-async fn review(cx: &Context<'_>, inventory: &Inventory, batch: Projects) -> Result<Plan> {
+async fn review(
+    cx: &Context<'_>,
+    inventory: &Inventory,
+    mut batch: Projects,
+    show: fn(&Plan, &Args),
+) -> Result<Plan> {
     let names = batch.keys().cloned().collect::<Vec<_>>().join(", ");
+    let proxy = cx.args.replace_traefik.then(|| traefik::take(&mut batch)).flatten();
+    if batch.is_empty() {
+        return Err(
+            Failure::new("-replace-traefik needs the projects behind Traefik").hint("pass -all")
+        );
+    }
     for name in batch.keys() {
         cx.check_no_job(name).await?;
     }
     let sources = batch.into_iter().map(|(name, all)| Source::find(cx.args, inventory, &name, all));
-    let plan = Box::pin(Plan::of(cx, inventory, sources.collect::<Result<_, _>>()?)).await?;
-    report::plan(&plan, cx.args);
+    let sources = files::staged(sources.collect::<Result<_>>()?);
+    let plan = Box::pin(Plan::of(cx, inventory, sources, proxy)).await?;
+    show(&plan, cx.args);
     if report::findings(&plan, cx.args) {
         return Ok(plan);
     }
     Err(Failure::new(format!("Cannot import {names}; nothing was stopped")))
 }
 
+async fn review_again(cx: &Context<'_>, batch: &Projects) -> Result<Plan> {
+    let inventory = Inventory::read(&cx.docker).await?;
+    let mut all = container::projects(&inventory.containers);
+    let batch = batch.keys().map(|name| (name.clone(), all.remove(name).unwrap_or_default()));
+    review(cx, &inventory, batch.collect(), |_, _| {}).await
+}
+
 async fn import(cx: &Context<'_>, plan: &Plan) -> Outcome {
     let mut journal = Journal::of(cx, plan);
     journal.save(cx)?;
     let result = switch::run(cx, plan, &mut journal).await;
-    let code = conclude(cx, &mut journal, result).await?;
-    if code == 0 {
-        report::findings(plan, cx.args);
-    }
-    Ok(code)
+    conclude(cx, &mut journal, result).await
 }
 
 /// Commits or undoes an import. Fails only if the journal remains.
@@ -414,6 +445,14 @@ impl<'a> Context<'a> {
             Err(ClientError::Status { status: 404, .. }) => Ok(false),
             result => result.map(|_| true).map_err(failed("Error reading the job")),
         }
+    }
+
+    async fn job(&self, name: &str) -> Result<stead_model::Job> {
+        let context = "Error reading the job";
+        let decoded =
+            stead_api::job::Job::decode(self.stead.call(v1::job(name).json(), context).await?);
+        // The priority is not used.
+        Ok(decoded.map_err(|error| Failure::with_context(context, &error))?.0.canonical(50))
     }
 
     async fn containers(&self, name: &str) -> Result<Vec<stead_model::container::Container>> {

@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stead_client::volume::host::imported::reaches;
+use stead_model::docker_socket::is_socket_path;
+
 use super::container::{self, Container, is_anonymous};
 use super::files::labelled;
 use super::survey::{Inventory, Level, Plan};
-use super::{Args, generate};
+use super::{Args, generate, volumes};
 use crate::format;
 use crate::output::{self, row, table};
 
@@ -75,10 +78,12 @@ pub(super) fn plan(plan: &Plan, args: &Args) {
                 if started.contains(name) { "start" } else { "keep stopped" },
             ]));
         }
-        let mounts = source.containers.iter().flat_map(|it| &it.mounts);
-        let binds: BTreeSet<&str> =
-            mounts.filter(|it| it.kind == "bind").map(|it| &*it.source).collect();
-        rows.extend(binds.into_iter().map(|path| row(["Bind mount", path, "use in place"])));
+        let binds = source.containers.iter().flat_map(Container::binds);
+        for path in binds.map(|it| &*it.source).collect::<BTreeSet<_>>() {
+            let follows = plan.moved.keys().any(|dir| reaches(&volumes::real(path), dir));
+            let action = if follows { "follow the volumes to stead" } else { "use in place" };
+            rows.extend((!is_socket_path(path)).then(|| row(["Bind mount", path, action])));
+        }
         if let Some(file) = source.generated.get(generate::FILE).filter(|_| args.dry_run) {
             output::line(file);
         }
@@ -104,7 +109,14 @@ pub(super) fn plan(plan: &Plan, args: &Args) {
             .keys()
             .map(|name| row(["Network", name, "remove from Docker, to free its subnet"])),
     );
+    rows.extend(
+        plan.external_networks.keys().map(|name| row(["Network", name, "define in stead"])),
+    );
+    rows.extend(
+        plan.ingress_file.iter().map(|it| row(["Ingress", &it.0.to_string_lossy(), "write"])),
+    );
     output::line(table(&rows));
+    plan.notes.iter().for_each(output::line);
     for (dir, bytes) in plan.space.values() {
         let free = format::bytes(stead_sys::fs::free_bytes(dir).unwrap_or(0));
         output::line(format!(
@@ -121,12 +133,9 @@ pub(super) fn findings(plan: &Plan, args: &Args) -> bool {
     for (level, problem, hint) in &plan.findings {
         let is_error = *level == Level::Error || (*level == Level::Risk && !args.force);
         is_allowed &= !is_error;
-        output::note(format!("{}: {problem}", if is_error { "error" } else { "warning" }));
-        if !hint.is_empty() {
-            let force =
-                if is_error && *level == Level::Risk { "; -force accepts this" } else { "" };
-            output::note(format!("hint: {hint}{force}"));
-        }
+        let force = if is_error && *level == Level::Risk { "; -force accepts this" } else { "" };
+        let hint = if hint.is_empty() { String::new() } else { format!("\nhint: {hint}{force}") };
+        output::note(format!("{}: {problem}{hint}", if is_error { "error" } else { "warning" }));
     }
     is_allowed
 }

@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use stead_api_client::v1;
+use stead_client::volume::host::imported::Moved;
+use stead_compose::convert::socket::control_warning;
 use stead_compose::convert::{Access, PublicPort};
 use stead_compose::{Loaded, deploy};
-use stead_model::docker_socket;
+use stead_model::Job;
 use stead_sys::{clock, ids};
 
 use super::container::Container;
@@ -16,7 +18,7 @@ use super::engine::Docker;
 use super::files::{Source, rejected};
 use super::inspect::{Info, Network, Volume};
 use super::volumes::{self, VolumeCopy};
-use super::{Context, Result, drift, host_ports, layers};
+use super::{Context, Result, baseline, drift, host_ports, layers, networks, traefik};
 use crate::exit::Failure;
 use crate::format;
 
@@ -85,6 +87,19 @@ pub(super) struct Plan {
     pub images: BTreeMap<String, ImageCopy>,
     /// Docker's networks whose subnets stead needs, by name.
     pub networks: BTreeMap<String, Value>,
+    /// The networks to define in stead, by name.
+    pub external_networks: BTreeMap<String, deploy::networks::Network>,
+    /// Docker's directory of volumes, without symlinks.
+    pub docker_volumes: PathBuf,
+    /// Unlike `volumes`, it includes those that stead keeps.
+    pub moved: Moved,
+    pub jobs: Vec<Job>,
+    /// The Traefik that stops without a successor.
+    pub replaced_proxy: Option<Container>,
+    /// The path and text of the agent's file that replaces it.
+    pub ingress_file: Option<(PathBuf, String)>,
+    /// Paragraphs below the plan.
+    pub notes: Vec<String>,
     /// The `-public` flags of each project.
     pub public: BTreeMap<String, Vec<String>>,
     /// A directory and the bytes needed, by device.
@@ -98,29 +113,38 @@ impl Plan {
         cx: &Context<'_>,
         docker: &Inventory,
         sources: Vec<Source>,
+        proxy: Option<Container>,
     ) -> Result<Self> {
-        let mut plan = Self::default();
+        let docker_volumes = volumes::real(&format!("{}/volumes", docker.info.docker_root_dir));
+        let mut plan = Self { replaced_proxy: proxy.clone(), docker_volumes, ..Self::default() };
         let is_mapped =
             |option: &String| matches!(option.as_str(), "name=userns" | "name=rootless");
         if docker.info.security_options.iter().any(is_mapped) {
             let problem = "Docker maps user IDs, so the files would have the wrong owners in stead";
             plan.add(Level::Error, problem, "dump the data in Docker, and restore it in stead");
         }
-        let own: Vec<&Container> = sources.iter().flat_map(|it| &it.containers).collect();
+        let own: Vec<&Container> =
+            sources.iter().flat_map(|it| &it.containers).chain(&proxy).collect();
         let is_outside = |other: &&Container| own.iter().all(|it| it.id != other.id);
         let others: Vec<&Container> = docker.containers.iter().filter(is_outside).collect();
+        for container in &own {
+            plan.check_peers(cx, container, &others);
+        }
+        networks::select(docker, &sources, &others, &mut plan);
+        networks::check(cx, &mut plan).await?;
         for source in &sources {
             for container in &source.containers {
                 plan.check_container(source, container);
-                plan.check_peers(container, &others);
+                plan.check_views(docker, container);
                 layers::check(cx, source, container, &mut plan).await?;
             }
             volumes::select(cx, docker, source, &mut plan).await?;
             plan.select_images(cx, source).await?;
-            plan.select_networks(docker, source, &others);
+
             Box::pin(plan.check_job(cx, source)).await;
         }
         volumes::check(cx, &others, &mut plan).await?;
+        traefik::check(cx, &own, &mut plan).await;
         plan.check_images(cx).await?;
         plan.check_space(cx, docker);
         Ok(Self { sources, ..plan })
@@ -132,7 +156,11 @@ impl Plan {
         problem: impl Into<String>,
         hint: impl Into<String>,
     ) {
-        self.findings.insert((level, problem.into(), hint.into()));
+        let problem: String = problem.into();
+        self.findings.retain(|it| it.1 != problem || it.0 > level);
+        if self.findings.iter().all(|it| it.1 != problem) {
+            self.findings.insert((level, problem, hint.into()));
+        }
     }
 
     fn check_container(&mut self, source: &Source, container: &Container) {
@@ -173,6 +201,14 @@ impl Plan {
                 hint,
             );
         };
+        if let Some(found) = control_warning(service) {
+            let level = if container.is_running() { Level::Risk } else { Level::Warning };
+            self.add(level, found.message, found.hint.unwrap_or_default());
+        } else if baseline::keeps_docker(service) {
+            let problem =
+                format!("{name} keeps Docker's socket, which lacks the imported containers");
+            self.add(Level::Warning, problem, "keep Docker installed for it");
+        }
         let changed = drift::differences(project, service, container).join(", ");
         if !changed.is_empty() {
             self.add(Level::Risk, format!("the files differ from {name}: {changed}"), hint);
@@ -183,15 +219,55 @@ impl Plan {
         }
     }
 
-    fn check_peers(&mut self, container: &Container, others: &[&Container]) {
+    fn check_peers(&mut self, cx: &Context<'_>, container: &Container, others: &[&Container]) {
+        let hint = "name its project too, or pass -all";
         for other in others.iter().filter(|it| it.is_running()) {
-            if let Some(network) = container.common_network(other) {
-                let problem = format!(
-                    "{} stays in Docker, and loses its peers on network {network}",
-                    other.name()
-                );
-                self.add(Level::Risk, problem, "name its project too, or pass -all");
-            }
+            let is_named =
+                |name: &String| [other.name(), other.label("project")].contains(&&**name);
+            let moves = cx.args.projects.is_empty() || cx.args.projects.iter().any(is_named);
+            let (level, effect) = if let Some(network) = container.common_network(other) {
+                (Level::Risk, format!("loses its peers on network {network}"))
+            } else if container.routes_to(other) || other.routes_to(container) {
+                (Level::Risk, format!("the routes between it and {} are lost", container.name()))
+            } else if !moves && container.has_socket() {
+                (Level::Warning, format!("the socket of {} no longer lists it", container.name()))
+            } else if !moves && other.has_socket() {
+                (Level::Warning, "its socket shows the imported containers as stopped".to_owned())
+            } else {
+                continue;
+            };
+            self.add(level, format!("{} stays in Docker, and {effect}", other.name()), hint);
+        }
+    }
+
+    /// Reports the bind mounts that keep showing Docker's state.
+    fn check_views(&mut self, docker: &Inventory, container: &Container) {
+        let logs = Path::new(&docker.info.docker_root_dir).join("containers");
+        for source in container.binds().map(|it| Path::new(&it.source)) {
+            let (level, content, hint) = if source.parent().is_none() && !docker.volumes.is_empty()
+            {
+                (
+                    Level::Warning,
+                    "old volumes",
+                    "if it saves them, also mount Docker's `volumes` directory",
+                )
+            } else if source.starts_with(&logs) {
+                (Level::Risk, "logs", "let it read the logs through /var/run/docker.sock")
+            } else if container.has_socket() {
+                continue;
+            } else if source.ends_with("docker.sock") {
+                (Level::Risk, "own socket", "mount /var/run/docker.sock for stead's containers")
+            } else if ["/run", "/var/run"].map(Path::new).contains(&source) {
+                (Level::Warning, "own socket", "mount /var/run/docker.sock for stead's containers")
+            } else {
+                continue;
+            };
+            let problem = format!(
+                "{} gets Docker's {content} through {}",
+                container.name(),
+                source.display()
+            );
+            self.add(level, problem, hint);
         }
     }
 
@@ -250,35 +326,6 @@ impl Plan {
         Ok(())
     }
 
-    /// Docker's bridge keeps the route to its subnet, even without a running container.
-    fn select_networks(&mut self, docker: &Inventory, source: &Source, others: &[&Container]) {
-        let project = &source.loaded.project;
-        for (key, declared) in &project.networks {
-            let (name, network) = (&declared.name, docker.network(&declared.name));
-            let driver = network.driver.as_str();
-            if declared.external && !matches!(driver, "" | "bridge" | "host") {
-                let problem = format!("the external {driver} network {name} would become a bridge");
-                self.add(
-                    Level::Risk,
-                    problem,
-                    "declare it in the files, with its driver and `ipam`",
-                );
-            }
-            if driver != "bridge" || !project.network_key(key).get("ipam.config").is_set() {
-                continue;
-            }
-            for other in others.iter().filter(|it| it.networks().any(|(used, _)| used == name)) {
-                let level = if other.is_running() { Level::Error } else { Level::Risk };
-                let problem = format!(
-                    "stead needs the subnet of network {name}, which {} uses",
-                    other.name()
-                );
-                self.add(level, problem, "name its project too, or disconnect it");
-            }
-            self.networks.insert(name.clone(), network.json);
-        }
-    }
-
     /// Plans the `up`, as if the volumes were there.
     async fn check_job(&mut self, cx: &Context<'_>, source: &Source) {
         let (name, mut loaded) = (source.name(), source.loaded.clone());
@@ -300,13 +347,14 @@ impl Plan {
             ..deploy::Request::default()
         };
         let Some(plan) = self.try_plan(cx, &loaded, &request).await else { return };
+        for found in loaded.project.services.iter().filter_map(control_warning) {
+            // It is among the findings.
+            crate::output::omit_note(found.to_string());
+        }
         for found in &plan.conversion.diagnostics {
             crate::output::note(found.to_string());
         }
-        let names_socket = |line: &&str| docker_socket::PATHS.iter().any(|it| line.contains(it));
-        for line in plan.dry_run.warnings.lines().filter(names_socket) {
-            crate::output::note(format!("warning: {}", line.trim().trim_start_matches("* ")));
-        }
+        self.jobs.extend(plan.job());
         let listening = host_ports::find(cx, source, self).await;
         let (mut private, mut decided) = (BTreeSet::new(), BTreeSet::new());
         let ports =
@@ -356,7 +404,23 @@ impl Plan {
         loaded: &Loaded,
         request: &deploy::Request,
     ) -> Option<deploy::Plan> {
-        let (problem, hint) = match Box::pin(deploy::plan(&cx.stead, loaded, request)).await {
+        let mut choices = deploy::Choices::default();
+        choices.assumes_networks = true;
+        let planned = async {
+            let plan = deploy::plan_with(&cx.stead, loaded, request, &choices).await?;
+            // The node would report Docker's bridge, or a network that is not defined yet.
+            if loaded
+                .project
+                .networks
+                .values()
+                .all(|it| !it.external && !self.networks.contains_key(&it.name))
+            {
+                plan.check_subnets(&cx.stead).await?;
+            }
+            Ok::<_, deploy::Error>(plan)
+        };
+        let planned = Box::pin(planned).await;
+        let (problem, hint) = match planned {
             Ok(plan) => {
                 let unplaced = &plan.dry_run.failed_tg_allocs;
                 if unplaced.values().all(crate::monitor::is_waiting_for_port) {

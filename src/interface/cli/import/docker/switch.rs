@@ -7,6 +7,7 @@ use std::{fs, io};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use stead_api_client::{v1, views};
+use stead_compose::deploy::networks;
 use stead_model::container::{Container, Health, Hold, State};
 use stead_model::host_volume::NAMED_PLUGIN;
 use stead_sys::tasks::blocking;
@@ -15,7 +16,7 @@ use stead_view::{TrashEntry, trash_notice};
 
 use super::journal::{Journal, Phase, Project};
 use super::survey::Plan;
-use super::{Context, Result, layers};
+use super::{Context, Result, baseline, compare, layers, traefik, volumes};
 use crate::exit::Failure;
 use crate::image::progress::Display;
 use crate::request::failed;
@@ -46,6 +47,8 @@ pub(super) async fn run(cx: &Context<'_>, plan: &Plan, journal: &mut Journal) ->
     let mirror = stage(cx, plan).map_err(|error| copy_failure(&error))?;
     let mirror = pass(cx, plan, mirror, false).await?;
     cx.interrupt.run_until_cancelled(load_images(cx, plan)).await.transpose()?;
+    let recorded = cx.interrupt.run_until_cancelled(Box::pin(baseline::record(cx, plan)));
+    journal.baseline = recorded.await.unwrap_or_default();
     cx.check_interrupt()?;
     for id in journal.replaced.clone() {
         let call = v1::delete_host_volume(&id).with("if_unused", "true").read_as();
@@ -73,9 +76,7 @@ pub(super) async fn run(cx: &Context<'_>, plan: &Plan, journal: &mut Journal) ->
     for name in &journal.volumes {
         install(cx, name).await?;
     }
-    for network in journal.networks.values() {
-        cx.docker.remove_network(network["Id"].as_str().unwrap_or_default()).await?;
-    }
+    connect(cx, plan, journal).await?;
     journal.enter(cx, Phase::Creating)?;
     for source in &plan.sources {
         Box::pin(layers::copy(cx, plan, source)).await?;
@@ -83,6 +84,27 @@ pub(super) async fn run(cx: &Context<'_>, plan: &Plan, journal: &mut Journal) ->
     check_stopped(cx, journal).await?;
     journal.enter(cx, Phase::Starting)?;
     start(cx, journal).await
+}
+
+/// Provides the paths, networks and routes through which the projects reach each other.
+async fn connect(cx: &Context<'_>, plan: &Plan, journal: &mut Journal) -> Result<()> {
+    volumes::record(cx, |all| all.extend(plan.moved.clone()))?;
+    for network in journal.networks.values() {
+        cx.docker.remove_network(network["Id"].as_str().unwrap_or_default()).await?;
+    }
+    for (name, network) in &plan.external_networks {
+        if networks::create(&cx.stead, &cx.namespace, name, network)
+            .await
+            .map_err(crate::compose::failure)?
+        {
+            journal.defined_networks.push(name.clone());
+            journal.save(cx)?;
+        }
+    }
+    let Some((path, text)) = &plan.ingress_file else { return Ok(()) };
+    journal.ingress_file = Some(path.clone());
+    journal.save(cx)?;
+    traefik::configure(cx, path, Some(text)).await
 }
 
 /// Creates a directory for each copy, on the file system of stead's volumes.
@@ -116,15 +138,40 @@ async fn pass(cx: &Context<'_>, plan: &Plan, mut mirror: Mirror, is_final: bool)
 async fn load_images(cx: &Context<'_>, plan: &Plan) -> Result<()> {
     for (name, copy) in plan.images.iter().filter(|(_, it)| !it.is_stored) {
         output::line(format!("Copying image {name}"));
-        let (archive, context) = (cx.docker.save(&copy.id).await?, format!("Error loading {name}"));
-        let events = cx.stead.upload(&v1::load_image().with("name", name), archive).await;
-        let events = events.map_err(failed(&context))?;
-        for loaded in image::follow(events, &context, &mut Display::new(true)).await? {
-            // Without the record, a later import copies the image again.
-            drop(fs::write(cx.image_record(&copy.id), loaded.id));
+        let Err(mut failure) = load_image(cx, name, &copy.id).await else { continue };
+        // Docker's containerd store omits the layers that it had unpacked before the pull. Once
+        // stead has them, the same archive loads.
+        let mut digests = cx.docker.image(&copy.id).await?.repo_digests.into_iter();
+        loop {
+            let Some(digest) = digests.next() else {
+                let hint = "if Docker's archive lacks a layer, provide it with `stead image pull`, and retry";
+                return Err(failure.hint(hint));
+            };
+            let Err(cause) = pull_image(cx, &digest).await else { break };
+            failure.text.extend(["\n", &cause.text]);
         }
+        load_image(cx, name, &copy.id).await?;
     }
     Ok(())
+}
+
+async fn load_image(cx: &Context<'_>, name: &str, id: &str) -> Result<()> {
+    let (archive, context) = (cx.docker.save(id).await?, format!("Error loading {name}"));
+    let events = cx.stead.upload(&v1::load_image().with("name", name), archive).await;
+    let events = events.map_err(failed(&context))?;
+    for loaded in image::follow(events, &context, &mut Display::new(true)).await? {
+        // Without the record, a later import copies the image again.
+        drop(fs::write(cx.image_record(id), loaded.id));
+    }
+    Ok(())
+}
+
+async fn pull_image(cx: &Context<'_>, reference: &str) -> Result<()> {
+    output::line(format!("Pulling {reference}, because Docker's archive does not load"));
+    let (call, context) =
+        (v1::pull_image().body(&json!({ "Reference": reference })), "Error pulling the image");
+    let events = cx.stead.open(call).await.map_err(failed(context))?;
+    image::follow(events, context, &mut Display::new(true)).await.map(drop)
 }
 
 /// Stops the containers, and keeps Docker from starting them after a reboot.
@@ -154,6 +201,14 @@ async fn record_run(cx: &Context<'_>, journal: &mut Journal, index: usize) -> Re
     let current = cx.docker.container(&original.id).await?;
     let current = current
         .ok_or_else(|| Failure::new(format!("{} was removed from Docker", original.name)))?;
+    if original.stopped_run.is_none() && !current.is_running() {
+        // It has completed during the copy.
+        for ended in journal.baseline.extract_if(.., |it| it.name == original.name) {
+            for project in journal.projects.iter_mut().filter(|it| it.name == ended.project) {
+                project.running.remove(&ended.service);
+            }
+        }
+    }
     original.was_running |= current.is_running();
     original.stopped_run = Some(current.state.started_at);
     journal.save(cx)
@@ -189,11 +244,25 @@ async fn install(cx: &Context<'_>, name: &str) -> Result<()> {
         .map_err(|error| copy_failure(&error))
 }
 
-/// Starts the projects together, since they may need each other, and waits for their health.
+/// Starts the projects in stages, waits for their health, and compares them with Docker's.
+///
+/// The stages miss a dependency in a configuration file, so a project that has failed starts again
+/// whenever another one has become healthy.
 pub(super) async fn start(cx: &Context<'_>, journal: &Journal) -> Result<()> {
+    let (mut stages, mut due) =
+        (journal.projects.chunk_by(|a, b| a.stage == b.stage).peekable(), Vec::<&Project>::new());
+    while stages.peek().is_some() || !due.is_empty() {
+        cx.check_interrupt()?;
+        due.extend(stages.next().unwrap_or_default());
+        let results = futures::future::join_all(due.iter().map(|it| start_project(cx, it))).await;
+        if stages.peek().is_none() && results.iter().all(Result::is_err) {
+            return results.into_iter().collect();
+        }
+        due = due.into_iter().zip(results).filter(|it| it.1.is_err()).map(|it| it.0).collect();
+    }
+    let compared = Box::pin(compare::run(cx, &journal.baseline));
+    cx.interrupt.run_until_cancelled(compared).await.transpose()?;
     cx.check_interrupt()?;
-    let started = journal.projects.iter().map(|project| start_project(cx, project));
-    futures::future::join_all(started).await.into_iter().collect::<Result<(), _>>()?;
     check_stopped(cx, journal).await
 }
 
@@ -201,7 +270,9 @@ async fn start_project(cx: &Context<'_>, project: &Project) -> Result<()> {
     // A second run may lack the shell variables of the first, so it keeps the submitted job.
     if cx.has_job(&project.name).await? {
         let is_due = |it: &Container| {
-            it.hold == Some(Hold::Created) && project.started.contains(&it.service)
+            let has_exited =
+                it.failed || (it.state == State::Exited && project.running.contains(&it.service));
+            (has_exited || it.hold == Some(Hold::Created)) && project.started.contains(&it.service)
         };
         if cx.containers(&project.name).await?.iter().any(is_due) {
             cx.submit(&project.name, &project.start).await?;

@@ -4,14 +4,18 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use stead_api_client::v1;
+use stead_compose::deploy::networks;
+use tokio::time::Instant;
 
 use super::journal::{Journal, Original, Phase};
-use super::{Context, POLL_INTERVAL, Result};
+use super::{Context, POLL_INTERVAL, Result, traefik, volumes};
 use crate::exit::Failure;
 use crate::{output, trash};
 
 /// Time for a container to become healthy, after which those that depend on it start anyway.
 const HEALTH_TIMEOUT: Duration = Duration::from_mins(2);
+/// Time for the ingress to release the ports of a container.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) async fn run(cx: &Context<'_>, journal: &mut Journal) -> Result<()> {
     output::line(format!("Returning {} to Docker", journal.names()));
@@ -19,13 +23,20 @@ pub(super) async fn run(cx: &Context<'_>, journal: &mut Journal) -> Result<()> {
     cx.remove_staging_dir();
     if journal.phase >= Phase::Creating {
         // Docker starts only after stead has stopped, because they share the bind mounts.
-        for project in &journal.projects {
+        for project in journal.projects.iter().rev() {
             cx.compose(&["-p", &project.name, "down"].map(str::to_owned)).await?;
         }
         // Until now the projects could still write. A full disk must not keep Docker stopped.
         drop(journal.enter(cx, Phase::Failed));
     }
     let mut errors = Vec::new();
+    if let Some(path) = &journal.ingress_file {
+        errors.extend(traefik::configure(cx, path, None).await.err().map(|it| it.text));
+    }
+    for name in &journal.defined_networks {
+        // It stays if another job has joined it.
+        drop(networks::remove(&cx.stead, &cx.namespace, name).await);
+    }
     for (name, network) in &journal.networks {
         errors.extend(restore_network(cx, journal, name, network).await.err().map(|it| it.text));
     }
@@ -83,7 +94,13 @@ async fn restart(cx: &Context<'_>, original: &Original) -> Result<()> {
     if !original.was_running {
         return Ok(());
     }
-    cx.docker.post(&format!("{path}/start"), &Value::Null).await?;
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    while let Err(failure) = cx.docker.post(&format!("{path}/start"), &Value::Null).await {
+        if Instant::now() > deadline {
+            return Err(failure);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
     output::line(format!("Started {} in Docker", original.name));
     let healthy = async {
         while original.is_awaited
@@ -100,6 +117,7 @@ async fn restart(cx: &Context<'_>, original: &Original) -> Result<()> {
 /// Moves the copies to the trash, and puts back the volumes that they have replaced.
 async fn restore_volumes(cx: &Context<'_>, journal: &mut Journal) -> Result<()> {
     if journal.phase >= Phase::Installing {
+        volumes::record(cx, |all| all.retain(|dir, _| !journal.moved.contains_key(dir)))?;
         for (_, id) in
             cx.volumes().await?.iter().filter(|(name, _)| journal.volumes.contains(*name))
         {

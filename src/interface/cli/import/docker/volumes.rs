@@ -3,8 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use stead_api_client::{v1, views};
+use stead_client::volume::host::imported::{self, Moved, reaches};
 use stead_compose::convert::mounts_of;
 use stead_compose::project::MountKind;
+use stead_driver::HostSource;
+use stead_model::bind_mount::bind_mounts;
 use stead_model::image_volume;
 
 use super::container::Container;
@@ -12,6 +15,7 @@ use super::files::Source;
 use super::inspect::Volume;
 use super::survey::{Inventory, Level, Plan};
 use super::{Context, Result};
+use crate::exit::Failure;
 
 views! { "PascalCase"
     struct Users { allocations: Vec<User> }
@@ -140,6 +144,14 @@ fn add(source: &Source, volume: &Volume, to: &str, subdirectory: String, plan: &
 
 /// Checks the volumes against stead's, and against the `others` that stay in Docker.
 pub(super) async fn check(cx: &Context<'_>, others: &[&Container], plan: &mut Plan) -> Result<()> {
+    plan.moved = plan
+        .volumes
+        .iter()
+        .map(|it| {
+            (it.path.clone(), Path::new(&it.to).join(&it.subdirectory).components().collect())
+        })
+        .collect();
+    check_jobs(cx, plan).await?;
     for (name, id) in cx.volumes().await? {
         if plan.volumes.iter().all(|copy| copy.to != name) {
             continue;
@@ -169,11 +181,13 @@ pub(super) async fn check(cx: &Context<'_>, others: &[&Container], plan: &mut Pl
     }
     for other in others {
         for mount in &other.mounts {
-            let is_same = |it: &&VolumeCopy| {
-                mount.name == it.from || Path::new(&mount.source).starts_with(&it.path)
-            };
+            let source = real(&mount.source);
+            let is_same = |it: &&VolumeCopy| mount.name == it.from || reaches(&source, &it.path);
             let Some(copy) = plan.volumes.iter().find(is_same) else { continue };
-            let level = match (other.is_running(), mount.rw) {
+            let level = match (
+                other.is_running(),
+                mount.rw && (mount.kind != "bind" || source.starts_with(&copy.path)),
+            ) {
                 (true, true) => Level::Error,
                 (true, false) => Level::Risk,
                 (false, _) => Level::Warning,
@@ -187,4 +201,37 @@ pub(super) async fn check(cx: &Context<'_>, others: &[&Container], plan: &mut Pl
         }
     }
     Ok(())
+}
+
+/// Returns the source of a mount without symlinks. That of a tmpfs stays empty.
+pub(super) fn real(source: &str) -> PathBuf {
+    if source.starts_with('/') {
+        HostSource::resolve(Path::new(source)).real
+    } else {
+        PathBuf::new()
+    }
+}
+
+/// Names the jobs that have mounted Docker's copy of a volume by its path.
+async fn check_jobs(cx: &Context<'_>, plan: &mut Plan) -> Result<()> {
+    for stub in cx.stead.call(v1::jobs(), "Error listing jobs").await? {
+        let Ok(job) = cx.job(&stub.id).await else { continue };
+        let tasks = job.task_groups.iter().flat_map(|it| &it.tasks);
+        let mut sources = tasks
+            .filter_map(|it| it.config.as_ref())
+            .flat_map(bind_mounts)
+            .map(|it| real(it.source));
+        if !job.stop && sources.any(|source| plan.moved.keys().any(|dir| reaches(&source, dir))) {
+            let problem =
+                format!("job {:?} keeps the old copy of a volume until its next start", job.id);
+            plan.add(Level::Risk, problem, "stop it during the import");
+        }
+    }
+    Ok(())
+}
+
+/// Changes the node's record of the volumes that bind mounts follow.
+pub(super) fn record(cx: &Context<'_>, change: impl FnOnce(&mut Moved)) -> Result<()> {
+    imported::edit(&cx.places.tasks_dir.with_file_name(""), &cx.namespace, change)
+        .map_err(|error| Failure::with_context("failed to record the moved volumes", &error))
 }
