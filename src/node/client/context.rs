@@ -83,6 +83,7 @@ pub struct ClientContext {
     pub(crate) fences: crate::fence::Fences,
     /// The uses of the apps that may sleep.
     pub(crate) sleep: crate::sleep::Ledger,
+    pub(crate) lookups: crate::sleep::Lookups,
     /// Replaced and deleted data.
     pub(crate) trash: Arc<stead_trash::Trash>,
     /// Secrets from the built-in store or a Vault server.

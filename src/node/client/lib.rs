@@ -344,6 +344,7 @@ impl ClientEndpoint {
             host_volumes: volume::host::HostVolumes::new(&config),
             volume_access: volume::access::VolumeAccess::new(&journal),
             sleep: sleep::Ledger::default(),
+            lookups: dns.as_ref().map(Resolver::lookups).unwrap_or_default(),
             fences: fence::Fences::default(),
             trash: stead_trash::Trash::new(&config.state_dir),
             resolver: dns.clone(),

@@ -29,6 +29,7 @@ use crate::discovery::dns::peer::Peer;
 use crate::discovery::dns::{
     CatalogMiss, CatalogResult, Domain, Instance, Listener, ServiceLookup, private_port,
 };
+use crate::sleep::Lookups;
 
 /// Namespace for queries that do not come from a task.
 const DEFAULT_NAMESPACE: &str = "default";
@@ -61,6 +62,9 @@ struct Backend {
     /// Namespace of each allocation address, overwritten when an address is reused. Never held
     /// across an await.
     namespaces: Mutex<HashMap<IpAddr, String>>,
+    /// The same for its ID.
+    callers: Mutex<HashMap<IpAddr, AllocId>>,
+    lookups: Lookups,
     /// Never held across an await.
     aliases: Mutex<Vec<Alias>>,
     /// Never held across an await.
@@ -104,6 +108,8 @@ impl Resolver {
             inherited: Mutex::new(Snapshot::load(&client.state_dir).map(Arc::new)),
             host: HostDns::new(identity.seed()),
             namespaces: Mutex::default(),
+            callers: Mutex::default(),
+            lookups: Lookups::default(),
             aliases: Mutex::default(),
             members: Mutex::default(),
             listeners: Mutex::default(),
@@ -132,6 +138,10 @@ impl Resolver {
         self.inner.host.remove(alloc);
     }
 
+    pub(crate) fn lookups(&self) -> Lookups {
+        self.inner.lookups.clone()
+    }
+
     /// Returns the loopback port.
     pub(crate) fn port(&self) -> u16 {
         self.port
@@ -146,6 +156,8 @@ impl Resolver {
         if let Some(address) = address {
             let mut inner = self.inner.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
             inner.insert(address.into(), alloc.namespace.clone());
+            let mut callers = self.inner.callers.lock().unwrap_or_else(PoisonError::into_inner);
+            callers.insert(address.into(), alloc.id.clone());
         }
         self.domain.searches(&alloc.namespace)
     }
@@ -154,7 +166,8 @@ impl Resolver {
     pub(crate) fn serve_alloc(&self, alloc: &Allocation, listener: Listener) -> TaskSet {
         let tasks = TaskSet::new("allocation dns", &self.tasks.stop_token());
         let (backend, namespace) = (Arc::clone(&self.inner), alloc.namespace.clone());
-        listener.serve(self.domain.clone(), Arc::new(AllocLookup { backend, namespace }), &tasks);
+        let lookup = AllocLookup { backend, namespace, alloc: alloc.id.clone() };
+        listener.serve(self.domain.clone(), Arc::new(lookup), &tasks);
         tasks
     }
 
@@ -261,6 +274,35 @@ impl Backend {
         inherited.clone()
     }
 
+    /// Returns the instances of a service, and wakes them for the listener and the client in
+    /// `query`. Checks the service list first, so that nonexistent names cause no server load.
+    async fn find(
+        &self,
+        service: String,
+        namespace: String,
+        query: Option<(&dyn ServiceLookup, IpAddr)>,
+    ) -> Option<Vec<Instance>> {
+        if let Some(inherited) = self.inherited() {
+            return inherited.instances(service, namespace).await;
+        }
+        let all = WatchQuery::Services { namespace: namespace.clone() };
+        let all = self.cache.get(all).await?;
+        let WatchResult::Services(all) = &*all else { return None };
+        let Some(name) = all.keys().find(|name| name.eq_ignore_ascii_case(&service)) else {
+            return Some(Vec::new());
+        };
+        let one = WatchQuery::Service(ServiceKey::new(namespace, name.as_str()));
+        let one = self.cache.get(one).await?;
+        let WatchResult::Service(instances) = &*one else { return None };
+        if let Some((lookup, client)) = query {
+            let allocs = instances.iter().map(|it| it.alloc_id.clone()).collect();
+            lookup.wake(client, allocs).await;
+        }
+        let to_instance =
+            |one: &ServiceRegistration| Instance { address: one.address.clone(), port: one.port };
+        Some(instances.iter().map(to_instance).collect())
+    }
+
     /// Returns `namespace` with its services, or `None` if the servers do not respond in time.
     async fn services(&self, namespace: String) -> Option<(String, Services)> {
         if let Some(inherited) = self.inherited() {
@@ -310,31 +352,26 @@ impl ServiceLookup for Backend {
         alias::visible(&aliases, namespaces.get(&client))
     }
 
-    /// Checks the service list first, so that queries for nonexistent names cause no server load.
     fn instances(
         &self,
         service: String,
         namespace: String,
     ) -> BoxFuture<'_, Option<Vec<Instance>>> {
-        Box::pin(async move {
-            if let Some(inherited) = self.inherited() {
-                return inherited.instances(service, namespace).await;
-            }
-            let all = WatchQuery::Services { namespace: namespace.clone() };
-            let all = self.cache.get(all).await?;
-            let WatchResult::Services(all) = &*all else { return None };
-            let Some(name) = all.keys().find(|name| name.eq_ignore_ascii_case(&service)) else {
-                return Some(Vec::new());
-            };
-            let one = WatchQuery::Service(ServiceKey::new(namespace, name.as_str()));
-            let one = self.cache.get(one).await?;
-            let WatchResult::Service(instances) = &*one else { return None };
-            let to_instance = |one: &ServiceRegistration| Instance {
-                address: one.address.clone(),
-                port: one.port,
-            };
-            Some(instances.iter().map(to_instance).collect())
-        })
+        Box::pin(self.find(service, namespace, None))
+    }
+
+    fn instances_for(
+        &self,
+        client: IpAddr,
+        service: String,
+        namespace: String,
+    ) -> BoxFuture<'_, Option<Vec<Instance>>> {
+        Box::pin(self.find(service, namespace, Some((self, client))))
+    }
+
+    fn wake(&self, client: IpAddr, allocs: Vec<AllocId>) -> BoxFuture<'_, ()> {
+        let callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
+        Box::pin(self.lookups.clone().wake(callers.get(&client).cloned(), allocs))
     }
 
     fn resolvers(&self) -> Vec<SocketAddr> {
@@ -351,6 +388,7 @@ impl ServiceLookup for Backend {
 struct AllocLookup {
     backend: Arc<Backend>,
     namespace: String,
+    alloc: AllocId,
 }
 
 impl ServiceLookup for AllocLookup {
@@ -364,6 +402,19 @@ impl ServiceLookup for AllocLookup {
         namespace: String,
     ) -> BoxFuture<'_, Option<Vec<Instance>>> {
         self.backend.instances(service, namespace)
+    }
+
+    fn instances_for(
+        &self,
+        client: IpAddr,
+        service: String,
+        namespace: String,
+    ) -> BoxFuture<'_, Option<Vec<Instance>>> {
+        Box::pin(self.backend.find(service, namespace, Some((self, client))))
+    }
+
+    fn wake(&self, _client: IpAddr, allocs: Vec<AllocId>) -> BoxFuture<'_, ()> {
+        Box::pin(self.backend.lookups.clone().wake(Some(self.alloc.clone()), allocs))
     }
 
     fn consul(&self, request: Request) -> BoxFuture<'_, CatalogResult> {

@@ -48,6 +48,8 @@ mod filter;
 pub mod firewall;
 pub mod floating;
 mod forward_probe;
+#[doc(hidden)]
+pub mod held_port;
 pub mod host_dns;
 pub mod host_links;
 pub mod interim_dns;

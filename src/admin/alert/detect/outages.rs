@@ -11,7 +11,7 @@ use stead_model::{Allocation, Task, TaskGroup, sleep};
 pub(super) enum Outage {
     /// It waits for something, such as a dependency, a template or a disk.
     Waiting,
-    /// It was not ready in time after its sleep. It may have no check that would fail.
+    /// It has failed to wake. It may have no check that would fail.
     Unready,
     /// It has a port or a check, has exited with code 0, and is not restarted.
     Stopped,
@@ -24,8 +24,8 @@ pub(super) fn outages(alloc: &Allocation) -> Vec<(&str, Outage)> {
     let is_wanted = !alloc.is_server_terminal() && alloc.next_allocation.is_empty();
     let Some(group) = alloc.group().filter(|_| is_wanted) else { return Vec::new() };
     let outage = |task: &Task| match alloc.task_states.get(&task.name) {
-        Some(state) if !state.paused.is_empty() && state.paused != sleep::WAKING => None,
         Some(state) if is_unready(state) && !alloc.is_terminal() => Some(Outage::Unready),
+        Some(state) if !state.paused.is_empty() && state.paused != sleep::WAKING => None,
         Some(state) if state.state != TaskPhase::Pending => exit(group, task, state),
         Some(_) | None => (!alloc.is_terminal()).then_some(Outage::Waiting),
     };
@@ -34,8 +34,11 @@ pub(super) fn outages(alloc: &Allocation) -> Vec<(&str, Outage)> {
 }
 
 fn is_unready(state: &TaskState) -> bool {
-    state.state != TaskPhase::Dead
-        && state.events.last().is_some_and(|it| it.kind == "Wake Failure")
+    // The failure stands during the next attempt.
+    let is_asleep = sleep::is_task_sleeping(state);
+    let mut kinds = state.events.iter().map(|it| it.kind.as_str());
+    let last = kinds.rfind(|kind| !is_asleep || matches!(*kind, "Sleeping" | "Wake Failure"));
+    state.state != TaskPhase::Dead && last == Some("Wake Failure")
 }
 
 fn exit(group: &TaskGroup, task: &Task, state: &TaskState) -> Option<Outage> {
@@ -80,6 +83,7 @@ mod tests {
             json!({ "State": "dead", "StartedAt": "2026-01-01T00:00:00Z", "FinishedAt": end })
         };
         let unready = json!({ "State": "running", "Events": [{ "Type": "Wake Failure" }] });
+        let asleep = json!({ "Paused": "sleeping", "Events": unready["Events"] });
         for (completion, services, state, expected) in [
             ("optional", &one, ran(1), Some(Outage::Stopped)),
             ("optional", &none, ran(9), Some(Outage::Exited)),
@@ -91,6 +95,7 @@ mod tests {
             ("", &one, json!({ "State": "pending", "Paused": "sleeping" }), None),
             ("", &one, json!({ "State": "pending", "Paused": "waking" }), Some(Outage::Waiting)),
             ("", &none, unready, Some(Outage::Unready)),
+            ("", &none, asleep, Some(Outage::Unready)),
             ("", &none, json!({ "State": "pending" }), Some(Outage::Waiting)),
         ] {
             assert_eq!(outage(completion, services, &state), expected, "{completion} {state}");

@@ -30,7 +30,7 @@ use crate::task::event::TaskEventKind;
 use crate::task::prepare::TaskRef;
 use crate::upstream::DesiredAllocs;
 
-/// Maximum wait for the dependencies after a reboot or a sleep.
+/// Maximum wait for the dependencies after a reboot.
 const RESUME_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The result of a task's wait for its dependencies.
@@ -153,22 +153,12 @@ impl Projects {
         if !has_run {
             self.wait(alloc, task, Start::First, emit).await;
         } else if self.gate(alloc, task).is_none() {
-            self.wait_to_resume(alloc, task, emit).await;
+            let resumed = self.wait(alloc, task, Start::Resumed, emit);
+            tokio::time::timeout(RESUME_TIMEOUT, resumed).await.unwrap_or_default();
         }
         if alloc.job.as_deref().is_some_and(project::is_project) {
             self.set_gate(alloc, task, Gate::Passed);
         }
-    }
-
-    /// Waits for the dependencies of a task that ran before a reboot or a sleep. Cancel safe.
-    pub(crate) async fn wait_to_resume(
-        &self,
-        alloc: &Allocation,
-        task: &str,
-        emit: impl Fn(TaskEventKind),
-    ) {
-        let resumed = self.wait(alloc, task, Start::Resumed, emit);
-        tokio::time::timeout(RESUME_TIMEOUT, resumed).await.unwrap_or_default();
     }
 
     /// Returns whether the dependencies are ready, and reports each new reason for the wait. Only a

@@ -14,7 +14,7 @@ use stead_model::sleep::{SLEEPING, Settings, WAKING};
 use stead_model::{Allocation, CheckStatus, Job, JobKey, job_meta};
 use tokio::sync::{oneshot, watch};
 
-use super::{Epoch, Step, begin_wake, instances, is_asleep, sockets};
+use super::{Epoch, Failed, Step, begin_wake, instances, is_asleep, sockets};
 use crate::ClientEndpoint;
 use crate::alloc::handle::AllocHandle;
 use crate::alloc::health::HealthCriteria;
@@ -191,6 +191,12 @@ impl App {
         self.members().iter().all(|it| !it.is_busy() && !it.runner.snapshot.borrow().running)
     }
 
+    /// Begins to wake all tasks, including those whose last wake has failed.
+    #[doc(hidden)]
+    pub async fn retry_wake(&self) {
+        begin_wake(&self.client, &self.key, Failed::Retry).await;
+    }
+
     /// Whether a task is waking.
     pub fn is_waking(&self) -> bool {
         self.members().iter().any(|it| it.runner.snapshot.borrow().state.paused == WAKING)
@@ -290,7 +296,7 @@ impl App {
         }
         self.client.sleep.finish(&self.key);
         if !continues {
-            begin_wake(&self.client, &self.key).await;
+            begin_wake(&self.client, &self.key, Failed::Skip).await;
         }
         continues
     }

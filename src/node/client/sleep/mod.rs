@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! awake ── Sleep ──▶ sleeping ── Wake ──▶ waking ── ports and checks pass ──▶ awake
-//!                                           └── exit, failed start, timeout ──▶ restart policy
+//!                        ▲                  │
+//!                        └──────────────────┘ timeout, or no restart attempt is left
 //! ```
 //!
 //! The ingress decides when an app sleeps. Each task's state is in its journal row. Only the time
@@ -10,6 +11,7 @@
 
 mod app;
 mod ledger;
+mod lookups;
 pub(crate) mod sockets;
 
 use std::sync::Arc;
@@ -27,11 +29,19 @@ use tokio::sync::oneshot;
 pub use self::app::{App, Changes, Usage};
 pub(crate) use self::ledger::Ledger;
 pub use self::ledger::{Awake, Epoch};
+pub(crate) use self::lookups::Lookups;
+#[doc(hidden)]
+pub use self::lookups::Waker;
 use crate::alloc::handle::AllocHandle;
 use crate::context::ClientContext;
 use crate::task::control::conflict;
 use crate::task::handle::{TaskCommand, TaskRunnerHandle, TaskSnapshot};
 use crate::{ClientEndpoint, ClientError};
+
+/// Time for which a request waits for the retries of a task in another allocation.
+const RETRY_WAIT: Duration = Duration::from_secs(30);
+/// The same if that task had failed before the request. It must not stall an app that can serve.
+const REPEATED_RETRY_WAIT: Duration = Duration::from_secs(1);
 
 /// The state of an allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +52,7 @@ pub enum State {
     Sleeping,
     /// A task is not yet ready.
     Waking,
-    /// A task has failed to wake, and does not run.
+    /// A task has failed to wake, and has not been ready since.
     Failed,
     /// It sleeps, and another service of its app [is stopped](is_stopped).
     Stopped,
@@ -67,6 +77,19 @@ pub(crate) async fn apply(task: &TaskRunnerHandle, step: Step) {
 
 fn is_asleep(task: &TaskRunnerHandle) -> bool {
     sleep::is_task_sleeping(&task.snapshot.borrow().state)
+}
+
+/// Whether the task sleeps again after a failed wake.
+pub(crate) fn has_failed(task: &TaskSnapshot) -> bool {
+    task.state.paused == SLEEPING && task.wake_failure.is_some()
+}
+
+/// The treatment of a task that [`has_failed`]. A wake that only continues another one skips it, or
+/// else it would restart in a loop.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Failed {
+    Retry,
+    Skip,
 }
 
 /// Whether the operator has taken down a service, which no wake starts. One-shots do not count.
@@ -95,14 +118,16 @@ fn instances(client: &ClientContext, job: &JobKey) -> Vec<AllocHandle> {
     client.disks.allocs().values().filter(is_own).cloned().collect()
 }
 
-/// Begins to wake the tasks of `job`. Returns whether any of them is not ready.
-async fn begin_wake(client: &ClientContext, job: &JobKey) -> bool {
+/// Begins to wake the tasks of `job`. Returns whether any of them is not ready, apart from those
+/// that are repeating a failed start.
+async fn begin_wake(client: &ClientContext, job: &JobKey, failed: Failed) -> bool {
     let is_falling_asleep = client.sleep.interrupt(job);
     let all = instances(client, job);
     let tasks = || all.iter().flat_map(|handle| handle.tasks.values());
     let mut steps = Vec::new();
     for task in tasks() {
-        if is_falling_asleep || task.snapshot.borrow().state.paused == SLEEPING {
+        let is_due = is_falling_asleep || task.snapshot.borrow().state.paused == SLEEPING;
+        if is_due && (failed == Failed::Retry || !has_failed(&task.snapshot.borrow())) {
             steps.push(apply(task, Step::Wake));
         }
     }
@@ -110,42 +135,53 @@ async fn begin_wake(client: &ClientContext, job: &JobKey) -> bool {
         client.drivers.expect_starts();
     }
     futures::future::join_all(steps).await;
-    tasks().any(is_asleep)
+    let retries = |it: &TaskSnapshot| it.state.paused == WAKING && it.wake_failure.is_some();
+    tasks().any(|task| is_asleep(task) && !retries(&task.snapshot.borrow()))
 }
 
-/// Wakes `job`, and waits for all its tasks. With `only`, the failures of its other allocations are
-/// not errors. The caller holds an [`Awake`].
+/// Waits until the wake of a task is over. Unless the task `counts`, a failure is no error, and the
+/// wait for its retries is short.
+async fn settle(name: String, task: TaskRunnerHandle, counts: bool) -> Result<(), NodeApiError> {
+    let (mut snapshot, mut attempts) = (task.snapshot.clone(), task.snapshot);
+    let is_over = |it: &TaskSnapshot| !sleep::is_task_sleeping(&it.state) || has_failed(it);
+    let failure = |it: &TaskSnapshot| it.wake_failure.clone().filter(|_| !it.running);
+    let settled = async { snapshot.wait_for(is_over).await.map(|it| failure(&it)) };
+    let keeps_failing = async {
+        let is_repeated = attempts.borrow().wake_failure.is_some();
+        drop(attempts.wait_for(|it| it.wake_failure.is_some()).await);
+        tokio::time::sleep(if is_repeated { REPEATED_RETRY_WAIT } else { RETRY_WAIT }).await;
+    };
+    let settled = tokio::select! {
+        // The task's own timeout comes first, because it has the cause.
+        it = tokio::time::timeout(WAKE_TIMEOUT + Duration::from_secs(2), settled) => it,
+        () = keeps_failing, if !counts => return Ok(()),
+    };
+    match settled.unwrap_or_else(|_| Ok(Some("timed out".to_owned()))) {
+        Ok(Some(cause)) if counts => {
+            Err(conflict(format!("failed to wake task `{name}`: {cause}")))
+        }
+        Ok(_) => Ok(()),
+        Err(_) => {
+            let text = "the agent is stopping".to_owned();
+            Err(NodeApiError { kind: ErrorKind::Unavailable, text })
+        }
+    }
+}
+
+/// Wakes `job`, and waits for all its tasks. Only the failure of an allocation that `counts` is an
+/// error. The caller holds an [`Awake`].
 async fn wake(
     client: &ClientContext,
     job: &JobKey,
-    only: Option<&str>,
+    counts: &(dyn Fn(&Allocation) -> bool + Sync),
 ) -> Result<(), NodeApiError> {
-    let was_asleep = begin_wake(client, job).await;
-    let deadline = tokio::time::Instant::now() + WAKE_TIMEOUT;
+    begin_wake(client, job, Failed::Retry).await;
     let mut tasks = Vec::new();
     for handle in instances(client, job) {
-        let counts = only.is_none_or(|id| handle.snapshot.borrow().alloc.id.as_str() == id);
-        tasks.extend(handle.tasks.into_iter().map(|(name, task)| (name, task.snapshot, counts)));
+        let counts = counts(&handle.snapshot.borrow().alloc);
+        tasks.extend(handle.tasks.into_iter().map(|(name, task)| settle(name, task, counts)));
     }
-    tasks.sort_by_key(|(_, _, counts)| !counts);
-    for (name, mut snapshot, counts) in tasks {
-        let settled = async {
-            let task = snapshot.wait_for(|it| !sleep::is_task_sleeping(&it.state)).await.ok()?;
-            Some(task.wake_failure.clone().filter(|_| was_asleep || !task.running))
-        };
-        let failure = match tokio::time::timeout_at(deadline, settled).await {
-            Ok(Some(failure)) => failure,
-            Ok(None) => {
-                let text = "the agent is stopping".to_owned();
-                return Err(NodeApiError { kind: ErrorKind::Unavailable, text });
-            }
-            Err(_) => Some("timed out".to_owned()),
-        };
-        if let Some(cause) = failure.filter(|_| counts) {
-            return Err(conflict(format!("failed to wake task `{name}`: {cause}")));
-        }
-    }
-    Ok(())
+    futures::future::try_join_all(tasks).await.map(drop)
 }
 
 /// Wakes the project beside which a container of `compose run` is about to start.
@@ -155,7 +191,7 @@ pub(crate) async fn wake_for_one_off(client: &ClientContext, alloc: &Allocation)
         let key = JobKey::new(&alloc.namespace, name);
         let _awake = client.sleep.begin_use(&key);
         // The command may be meant to repair the service that fails.
-        drop(wake(client, &key, None).await);
+        drop(wake(client, &key, &|_| false).await);
     }
 }
 
@@ -177,21 +213,21 @@ impl ClientEndpoint {
 
     /// Begins to wake the tasks of `job` on this node. Returns whether any of them is not ready.
     pub async fn begin_wake(&self, job: &JobKey) -> bool {
-        begin_wake(&self.client, job).await
+        begin_wake(&self.client, job, Failed::Skip).await
     }
 
     /// Wakes the tasks of `job` on this node, and waits until they are ready. It does not count as
     /// a use. The tasks continue to start if the future is dropped.
     pub async fn wake(&self, job: &JobKey) -> Result<(), NodeApiError> {
         let _awake = self.keep_awake(job);
-        wake(&self.client, job, None).await
+        wake(&self.client, job, &|_| true).await
     }
 
     /// Like [`Self::wake`] for the job of `alloc`, but only a failure of `alloc` is an error.
     pub async fn wake_alloc(&self, alloc: &Allocation) -> Result<(), NodeApiError> {
         let job = alloc.job_key();
         let _awake = self.keep_awake(&job);
-        wake(&self.client, &job, Some(alloc.id.as_str())).await
+        wake(&self.client, &job, &|it| it.id == alloc.id).await
     }
 
     /// Wakes an allocation for an operator's request, which then finds a failed task as it is.
@@ -199,7 +235,7 @@ impl ClientEndpoint {
         let alloc = self.alloc(alloc).ok().filter(|it| !it.is_terminal())?;
         sleep::Settings::of(alloc.job.as_deref()?)?;
         let awake = self.begin_use(&alloc.job_key());
-        drop(Box::pin(self.wake_alloc(&alloc)).await);
+        drop(Box::pin(wake(&self.client, &alloc.job_key(), &|_| false)).await);
         Some(awake)
     }
 
@@ -211,15 +247,19 @@ impl ClientEndpoint {
         let any = |test: fn(&TaskSnapshot) -> bool| {
             handle.tasks.values().any(|task| test(&task.snapshot.borrow()))
         };
-        Ok(if any(|task| task.wake_failure.is_some() && !task.running) {
-            State::Failed
-        } else if any(|task| task.state.paused == WAKING) {
-            State::Waking
-        } else if any(|task| task.state.paused == SLEEPING) {
-            State::Sleeping
-        } else {
-            State::Awake
-        })
+        Ok(
+            if any(|task| {
+                task.wake_failure.is_some() && (!task.running || task.state.paused == WAKING)
+            }) {
+                State::Failed
+            } else if any(|task| task.state.paused == WAKING) {
+                State::Waking
+            } else if any(|task| task.state.paused == SLEEPING) {
+                State::Sleeping
+            } else {
+                State::Awake
+            },
+        )
     }
 
     /// Whether a task runs, or would after a wake.

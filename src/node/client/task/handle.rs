@@ -79,7 +79,7 @@ pub(crate) struct TaskSnapshot {
     pub image: Option<Digest>,
     /// Number of its runs that the OOM killer ended since this agent started.
     pub oom_kills: u64,
-    /// The reason why its last wake failed, until it starts again.
+    /// The reason why its last start after a sleep failed, until one succeeds.
     pub wake_failure: Option<String>,
 }
 

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use stead_model::AllocId;
+use stead_model::{AllocId, JobKey};
 use stead_sys::ids;
 use tokio::sync::watch;
 
@@ -23,7 +23,7 @@ pub(super) enum ReferencedAllocs {
 
 /// References of all tasks on this node. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
-pub struct AllocRefs(watch::Sender<BTreeMap<u64, ReferencedAllocs>>);
+pub struct AllocRefs(watch::Sender<BTreeMap<(JobKey, u64), ReferencedAllocs>>);
 
 impl Default for AllocRefs {
     fn default() -> Self {
@@ -43,9 +43,18 @@ impl AllocRefs {
         let _gone = all.wait_for(|all| !all.values().any(references)).await.is_err();
     }
 
-    /// Registers a task that has templates.
-    pub(super) fn register(&self) -> AllocRefGuard {
-        AllocRefGuard { refs: self.clone(), key: ids::random_u64() }
+    /// Returns the jobs whose files are known to reference `alloc`.
+    pub(crate) fn readers_of(&self, alloc: &AllocId) -> Vec<JobKey> {
+        let all = self.0.borrow();
+        let readers = all
+            .iter()
+            .filter(|(_, it)| matches!(it, ReferencedAllocs::Only(ids) if ids.contains(alloc)));
+        readers.map(|((job, _), _)| job.clone()).collect()
+    }
+
+    /// Registers a task of `job` that has templates.
+    pub(super) fn register(&self, job: JobKey) -> AllocRefGuard {
+        AllocRefGuard { refs: self.clone(), key: (job, ids::random_u64()) }
     }
 }
 
@@ -53,7 +62,7 @@ impl AllocRefs {
 #[derive(Debug)]
 pub(super) struct AllocRefGuard {
     refs: AllocRefs,
-    key: u64,
+    key: (JobKey, u64),
 }
 
 impl AllocRefGuard {
@@ -62,7 +71,7 @@ impl AllocRefGuard {
         self.refs.0.send_if_modified(|all| {
             let is_new = all.get(&self.key) != Some(&referenced);
             if is_new {
-                all.insert(self.key, referenced);
+                all.insert(self.key.clone(), referenced);
             }
             is_new
         });
@@ -86,7 +95,10 @@ mod tests {
         let refs = AllocRefs::default();
         let is_unreferenced =
             |alloc: &str| refs.unreferenced(&alloc.into()).now_or_never().is_some();
-        let (first, second) = (refs.register(), refs.register());
+        let (first, second) = (
+            refs.register(JobKey::new("default", "job")),
+            refs.register(JobKey::new("default", "job")),
+        );
         assert!(is_unreferenced("a"));
         first.set(ReferencedAllocs::Only(BTreeSet::from(["a".into()])));
         second.set(ReferencedAllocs::Unknown);

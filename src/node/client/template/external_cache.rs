@@ -159,19 +159,20 @@ impl ExternalCache {
     }
 }
 
+/// Returns the allocation that has registered `service`.
+pub(crate) fn alloc_of(service: &consul::AgentService) -> Option<AllocId> {
+    service.id.strip_prefix(SERVICE_ID_PREFIX)?.get(..ALLOC_ID_LENGTH).map(AllocId::from)
+}
+
 /// Returns the allocations behind the service instances in a result.
 pub(super) fn instances(data: &ExternalData) -> Vec<AllocId> {
-    let alloc = |service: &consul::AgentService| {
-        let rest = service.id.strip_prefix(SERVICE_ID_PREFIX)?;
-        rest.get(..ALLOC_ID_LENGTH).map(AllocId::from)
-    };
     let ExternalData::Consul(response) = data else {
         return Vec::new();
     };
     if let consul::Response::Service(entries) = response {
-        entries.iter().filter_map(|entry| alloc(&entry.service)).collect()
+        entries.iter().filter_map(|entry| alloc_of(&entry.service)).collect()
     } else if let consul::Response::Node(Some(node)) = response {
-        node.services.values().filter_map(alloc).collect()
+        node.services.values().filter_map(alloc_of).collect()
     } else {
         Vec::new()
     }

@@ -24,7 +24,7 @@ pub mod cycle;
 mod data_cache;
 pub(crate) mod dry_run;
 mod env_file;
-mod external_cache;
+pub(crate) mod external_cache;
 mod external_query;
 mod file_watch;
 pub(crate) mod handle;

@@ -85,7 +85,7 @@ pub(crate) fn run(config: TemplateRunnerConfig, tasks: &TaskSet) -> Option<Templ
     let (requests, mailbox) = mpsc::channel(1);
     let (alloc, alloc_updates) = watch::channel(alloc);
     let (status, health) = watch::channel(state.status().clone());
-    let references = client.mentions.register();
+    let references = client.mentions.register(state.alloc().job_key());
     references.set(state.references().clone());
     let runner = Runner {
         state,
@@ -188,6 +188,7 @@ impl Runner {
                 self.query_placed(read, known, was_refused);
             }
             Action::Reply(result) => {
+                self.wake_instances().await;
                 // The start may have been cancelled.
                 drop(self.reply.take().map(|reply| reply.send(result)));
             }
@@ -214,10 +215,21 @@ impl Runner {
                 self.status.send_replace(status);
                 self.status_changed.notify_one();
             }
-            Action::SetReferences(references) => self.references.set(references),
+            Action::SetReferences(references) => {
+                self.references.set(references);
+                if self.inputs().is_running {
+                    self.wake_instances().await;
+                }
+            }
             Action::Journal(digests) => self.task.send(TaskCommand::Rendered(digests)).await,
         }
         None
+    }
+
+    /// Wakes the sleeping apps whose addresses the task gets.
+    fn wake_instances(&self) -> BoxFuture<'static, ()> {
+        let (caller, targets) = (self.state.alloc().id.clone(), self.state.instances());
+        self.client.lookups.clone().wake(Some(caller), targets.into_iter().collect()).boxed()
     }
 
     fn render(&mut self, indexes: &[usize], with_fallback: bool) -> Event {

@@ -121,8 +121,8 @@ impl Values {
             && credential::may_be_secret(name, text.as_str())
     }
 
-    /// Appends references to `literal`. The name of a service in it stays in the job, where it keeps
-    /// that service from sleeping.
+    /// Appends references to `literal`. The name of a service in it stays in the job, where the
+    /// checks at submission read it.
     fn hide(&mut self, mut template: Template, key: &str, literal: &str) -> Template {
         let is_host = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         let Some((left, right)) = literal.split_once(".service.") else {

@@ -66,6 +66,7 @@ pub struct Ingress {
     names: controller::Names,
     /// Cancelled by the first table with an instance that may sleep.
     has_sleepers: CancellationToken,
+    lookups: sleep::lookup::Cache,
     addresses: Addresses,
     protection: protection::Protection,
     /// The result of the controller's last table.
@@ -100,6 +101,7 @@ impl Feature for Ingress {
     /// Starts the controller if the agent has a client, and the leader's work if it has a server.
     fn start(self: Arc<Self>) {
         if let Some(node) = self.node.clone() {
+            node.report_lookups(Arc::<Self>::downgrade(&self));
             let (ingress, client) = (Arc::clone(&self), node.clone());
             self.spawn("sleep", async move { sleep::monitor::run(&ingress, &client).await });
             let ingress = Arc::clone(&self);
@@ -108,9 +110,6 @@ impl Feature for Ingress {
                 ingress.stop.run_until_cancelled(controller::run(&ingress, &node)).await;
             });
         }
-        self.while_leading("sleep leader", &self, |it, store| {
-            sleep::leader::lead(it, &store.0).boxed()
-        });
         address::node::restore(&self);
         self.while_leading("addresses", &self, |it, store| {
             address::leader::lead(it, store).boxed()
@@ -174,6 +173,7 @@ impl Ingress {
             logins,
             names: controller::Names::default(),
             has_sleepers: CancellationToken::new(),
+            lookups: sleep::lookup::Cache::default(),
             addresses: Addresses::new(alerts),
             protection: protection::Protection::default(),
             applied: watch::Sender::default(),

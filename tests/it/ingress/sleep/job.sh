@@ -97,22 +97,29 @@ eventually asleep sidecar web
 stead alloc restart "$alloc"
 eventually prints 404 get layer
 
-echo 'A direct client wakes the app, although this node does not run it.'
+echo 'A template with its address wakes the app before the client starts, and keeps it awake.'
 eventually asleep sidecar web
 cat >client.hcl <<'END'
 job "client" {
-  datacenters = ["elsewhere"]
   group "client" {
     task "client" {
       driver = "docker"
-      config { image = "bb:1" }
-      env { URL = "http://app.service.consul" }
+      config {
+        image = "bb:1"
+        args  = ["sh", "-c", "trap exit TERM; wget -qO- $URL; sleep 1000 & wait"]
+      }
+      template {
+        data        = "URL={{ range nomadService \"app\" }}{{ .Address }}:{{ .Port }}{{ end }}"
+        destination = "local/env"
+        env         = true
+      }
     }
   }
 }
 END
 stead job run -detach client.hcl
-eventually prints 'Not sleeping: .*job "client" uses' events
+eventually prints 'Not sleeping: .*job "client" has the address' events
+same two "$(stead alloc logs -job client)"
 asleep ''
 stead job stop -detach -purge client
 
@@ -125,16 +132,18 @@ same '' "$(log)"
 stead node eligibility -self -enable
 eventually prints two get ''
 
-echo 'A failed wake fails the allocation.'
+echo 'A failed wake is not final.'
 eventually asleep sidecar web
 touch shared/break-web
 prints '^50[23]$' get '' -o /dev/null -w '%{http_code}'
 eventually prints 'web: Wake Failure: .*Exit Code: 3' events
-eventually prints '"ClientStatus": "failed"' allocs
-prints 'runs on no node' curl -s -X PUT "$STEAD_ADDR/v1/ingress/wake?job=demo"
+eventually asleep sidecar web
+rm shared/break-web
+eventually prints two get ''
+stead job scale -detach demo 0
+eventually prints 'runs on no node' curl -s -X PUT "$STEAD_ADDR/v1/ingress/wake?job=demo"
 
 echo 'A wake fails while a part of the job has no node.'
-rm shared/break-web
 stead var put nomad/jobs/pair text=one
 sed 's/demo\(.\?"\)/pair\1/; s/app.internal/pair.internal/; s/group "app" {/&\ncount = 2\nconstraint { distinct_hosts = true }/' demo.hcl >pair.hcl
 stead job run -detach pair.hcl

@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use stead_testkit::lab::{Switch, busybox_archive, eventually, task};
+use stead_testkit::lab::{Switch, busybox_archive, eventually, job, task};
 use stead_testkit::{require_program, require_root};
 
 use super::cluster::start_cluster;
@@ -37,11 +37,22 @@ fn a_slow_shutdown_completes_and_a_kill_is_reported() {
     scenario("stop");
 }
 
+#[test]
+fn a_wake_has_its_retries_and_a_failed_one_is_repeated() {
+    scenario("retries");
+}
+
+#[test]
+fn a_lookup_of_any_name_wakes_an_app() {
+    scenario("lookups");
+}
+
+fn on(node: &str) -> String {
+    format!("constraint {{\nattribute = \"${{node.unique.name}}\"\nvalue = {node:?}\n}}\n")
+}
+
 /// Returns a job with a web group on node `c`, and on node `b` a slow backend with a secret.
 fn spread_job() -> String {
-    let on = |node: &str| {
-        format!("constraint {{\nattribute = \"${{node.unique.name}}\"\nvalue = {node:?}\n}}\n")
-    };
     let secret = "secret \"s\" {\nprovider = \"nomad\"\npath = \"nomad/jobs/app\"\n}\n\
                   env {\nWORD = \"${secret.s.word}\"\n}";
     let script = "cd $NOMAD_TASK_DIR; [ -e starts ] && sleep 1; echo $WORD >>starts; \
@@ -83,4 +94,36 @@ fn a_job_on_two_nodes_wakes_as_a_whole_without_a_leader() {
     a.agent.terminate();
     assert_eq!(client.curl("https://app.internal"), "v1");
     assert_eq!(starts(), before + "x\n", "the response waits for the backend");
+}
+
+#[test]
+fn a_lookup_wakes_an_app_on_other_nodes() {
+    if !require_root() {
+        return;
+    }
+    let (internet, private) = (Switch::with_address("203.0.113"), Switch::with_address("10.0.0"));
+    let [a, b, c] = start_cluster(&internet, &private, "");
+    for host in [&a, &b, &c] {
+        host.agent.load_image(&busybox_archive(&json!({})));
+    }
+    a.cli(&["var", "put", "nomad/jobs/app", "word=x"]);
+    // The caller is on the node without a server.
+    fs::write(a.path("app.hcl"), spread_job().replace("value = \"c\"", "value = \"a\"")).unwrap();
+    a.cli(&["job", "run", "-detach", "app.hcl"]);
+    let url = eventually("the app sleeps", || {
+        let allocs = a.agent.try_api_as_root("/v1/job/app/allocations")?;
+        let sleeps = |alloc: &Value| alloc["TaskStates"]["t"]["Paused"] == "sleeping";
+        allocs.as_array().filter(|all| all.iter().all(sleeps))?;
+        let port = a.agent.try_api_as_root("/v1/service/app")?[0]["Port"].as_u64()?;
+        Some(format!("http://app:{port}"))
+    });
+    let script = format!("echo got $(/bin/busybox wget -qO- {url} 2>&1)");
+    let group =
+        on("c") + "network {\nmode = \"bridge\"\n}\n" + &task("t", "docker", "", "", &script);
+    fs::write(a.path("caller.hcl"), job("caller", "batch", &group)).unwrap();
+    a.cli(&["job", "run", "-detach", "caller.hcl"]);
+    let output = eventually("the caller has a result", || {
+        Some(a.cli(&["alloc", "logs", "-job", "caller"])).filter(|it| it.contains("got"))
+    });
+    assert!(output.contains("got v1"), "{output}");
 }

@@ -45,6 +45,9 @@ compose -f other.yaml up -d
 eventually prints hello compose -f other.yaml exec -T client wget -qO- db:8080
 eventually asleep web
 same hello "$(compose -f other.yaml exec -T client wget -qO- db:8080)"
+echo 'Its lookup wakes the service that sleeps anyway.'
+asleep web
+same hello "$(compose -f other.yaml exec -T client wget -qO- web:8080)"
 compose -f other.yaml down
 eventually asleep db web
 

@@ -35,6 +35,7 @@ impl Runner {
             {
                 Progress::Running
             }
+            _ if crate::sleep::has_failed(&snapshot) => Progress::Failed,
             // Without a check, the dependents of a waking task wait for its port.
             _ if sleep::is_task_sleeping(state) => Progress::Pending,
             _ if !snapshot.running && self.client.projects.is_blocked(&self.row.alloc, task) => {

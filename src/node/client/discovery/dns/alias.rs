@@ -10,6 +10,7 @@ use std::net::Ipv4Addr;
 use hickory_proto::op::{Message, MessageType, OpCode};
 use hickory_proto::rr::RecordType;
 use serde::{Deserialize, Serialize};
+use stead_model::AllocId;
 
 use super::question::{Domain, QueryTarget, Question};
 use super::{Instance, Transport, answer};
@@ -32,13 +33,14 @@ pub(crate) fn visible(aliases: &[Alias], namespace: Option<&String>) -> Vec<Alia
     aliases.iter().filter(|alias| Some(&alias.namespace) == namespace).cloned().collect()
 }
 
-/// Returns the response if `packet` queries the address of one of `aliases`.
+/// Returns the response if `packet` queries the address of one of `aliases`, with the
+/// allocations in it.
 pub(super) fn respond(
     packet: &[u8],
     domain: &Domain,
     aliases: &[Alias],
     transport: Transport,
-) -> Option<Vec<u8>> {
+) -> Option<(Vec<u8>, Vec<AllocId>)> {
     let [search, _] = domain.searches(&aliases.first()?.namespace);
     let message = Message::from_vec(packet).ok()?;
     let [query] = message.queries.as_slice() else { return None };
@@ -53,6 +55,7 @@ pub(super) fn respond(
     let suffix = format!(".{}.", search.to_ascii_lowercase());
     let name = full.strip_suffix(&suffix).unwrap_or_else(|| full.trim_end_matches('.'));
     let matching = aliases.iter().filter(|alias| alias.name.eq_ignore_ascii_case(name));
+    let allocs = matching.clone().map(|alias| alias.alloc_id.as_str().into()).collect();
     let instances: Vec<Instance> =
         matching.map(|alias| Instance { address: alias.address.to_string(), port: 0 }).collect();
     if instances.is_empty() {
@@ -61,6 +64,7 @@ pub(super) fn respond(
     let wanted = QueryTarget::Service { name: name.to_owned(), namespace: None };
     let question = Question { query: query.clone(), message, wanted };
     answer::encode(&question.answer(domain, Some(&instances)), question.limit(transport))
+        .zip(Some(allocs))
 }
 
 #[cfg(test)]
@@ -84,7 +88,7 @@ mod tests {
             let aliases = visible(std::slice::from_ref(&alias), Some(&namespace.to_owned()));
             let domain = Domain::parse("stead").unwrap();
             let response = respond(&query.to_vec().unwrap(), &domain, &aliases, Transport::Udp)?;
-            Some(Message::from_vec(&response).unwrap().answers.len())
+            Some(Message::from_vec(&response.0).unwrap().answers.len())
         };
         assert_eq!(answers("my_db.lan.", RecordType::A, "team"), Some(1));
         assert_eq!(answers("my_db.lan.team.service.stead.", RecordType::A, "team"), Some(1));

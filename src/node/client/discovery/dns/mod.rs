@@ -44,6 +44,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 pub use question::Domain;
 use server::Responder;
+use stead_model::AllocId;
 use stead_model::consul::{Request, Response};
 use stead_sys::tasks::TaskSet;
 use tokio::net::{TcpListener, UdpSocket};
@@ -89,6 +90,23 @@ pub trait ServiceLookup: Debug + Send + Sync {
     /// `None` if the servers are unreachable.
     fn instances(&self, service: String, namespace: String)
     -> BoxFuture<'_, Option<Vec<Instance>>>;
+
+    /// Like [`Self::instances`], and [wakes](Self::wake) them.
+    #[doc(hidden)]
+    fn instances_for(
+        &self,
+        _client: IpAddr,
+        service: String,
+        namespace: String,
+    ) -> BoxFuture<'_, Option<Vec<Instance>>> {
+        self.instances(service, namespace)
+    }
+
+    /// Wakes the sleeping ones of the allocations whose addresses `client` is about to get.
+    #[doc(hidden)]
+    fn wake(&self, _client: IpAddr, _allocs: Vec<AllocId>) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
 
     /// Queries Consul's catalog.
     fn consul(&self, _request: Request) -> BoxFuture<'_, CatalogResult> {

@@ -10,6 +10,7 @@ use super::consul::{self, ConsulName, Target};
 use super::question::{self, Disposition, Domain, QueryTarget, Question};
 use super::server::Responder;
 use super::{CatalogMiss, Scope, Transport, answer, forward, peer, virtual_name};
+use crate::template::external_cache::alloc_of;
 
 /// Response code of a name that does not exist.
 const NXDOMAIN: u8 = 3;
@@ -39,7 +40,7 @@ impl Responder {
             }
             Disposition::Own(question) => question,
         };
-        let miss = match self.targets(&question).await {
+        let miss = match self.targets(&question, from).await {
             Ok(targets) => return self.respond(question, &targets, from, transport).await,
             Err(miss) => miss,
         };
@@ -71,7 +72,7 @@ impl Responder {
         let Disposition::Own(question) = question::read(packet, &Domain::consul()) else {
             return None;
         };
-        let targets = self.targets(&question).await.ok()?;
+        let targets = self.targets(&question, from).await.ok()?;
         self.respond(question, &targets, from, transport).await
     }
 
@@ -108,7 +109,7 @@ impl Responder {
             // The host's resolver may send a name in Consul's domain back here.
             let records =
                 if let Disposition::Own(mut next) = question::read(&packet, &Domain::consul()) {
-                    let targets = self.targets(&next).await.ok();
+                    let targets = self.targets(&next, from).await.ok();
                     answer::encode(&consul::answer(&mut next, targets.as_deref()), u16::MAX)
                 } else {
                     self.forward(&packet, from, transport).await
@@ -119,7 +120,7 @@ impl Responder {
     }
 
     /// Checks the list of names first, so that unknown names start no blocking query.
-    async fn targets(&self, question: &Question) -> Result<Vec<Target>, CatalogMiss> {
+    async fn targets(&self, question: &Question, from: IpAddr) -> Result<Vec<Target>, CatalogMiss> {
         if let Some((service, address)) = virtual_name::parse(question.query.name())
             && self.scope == Scope::All
         {
@@ -150,7 +151,14 @@ impl Responder {
                 let Response::Service(found) = &*found else {
                     return Err(CatalogMiss::Unavailable);
                 };
-                Ok(Target::of_service(found, tag.as_deref()))
+                let (mut targets, mut allocs) = (Vec::new(), Vec::new());
+                for entry in found {
+                    let target = Target::of_service(std::slice::from_ref(entry), tag.as_deref());
+                    allocs.extend(alloc_of(&entry.service).filter(|_| !target.is_empty()));
+                    targets.extend(target);
+                }
+                self.lookup.wake(from, allocs).await;
+                Ok(targets)
             }
         }
     }

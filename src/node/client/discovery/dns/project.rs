@@ -67,7 +67,7 @@ pub(super) fn read(packet: &[u8]) -> Option<(Question, String)> {
 
 impl Responder {
     /// Returns the response if `packet` queries a name in the networks of the allocation at `from`.
-    pub(super) fn answer_in_project(
+    pub(super) async fn answer_in_project(
         &self,
         packet: &[u8],
         from: IpAddr,
@@ -90,6 +90,9 @@ impl Responder {
                 }
                 question.wanted = QueryTarget::Domain;
             }
+            let owners = found.iter().filter_map(|address| peer::find(&peers, *address));
+            let allocs = owners.map(|it| it.member.alloc_id.as_str().into()).collect();
+            self.lookup.wake(from, allocs).await;
             let instance = |address: &IpAddr| Instance { address: address.to_string(), port: 0 };
             question.answer(&self.domain, Some(&found.iter().map(instance).collect::<Vec<_>>()))
         };
@@ -123,7 +126,7 @@ impl Responder {
         };
         let Some((service, namespace)) = name.split_once('.') else {
             return match self
-                .answer_short(&question, &name, self.lookup.namespace(from), transport)
+                .answer_short(&question, from, &name, self.lookup.namespace(from), transport)
                 .await
             {
                 None => self.answer_other(packet, from, transport).await,
@@ -135,7 +138,7 @@ impl Responder {
         if exists || namespace.contains('.') {
             return Some(response);
         }
-        self.answer_short(&question, service, namespace.to_owned(), transport)
+        self.answer_short(&question, from, service, namespace.to_owned(), transport)
             .await
             .or(Some(response))
     }
@@ -143,11 +146,12 @@ impl Responder {
     async fn answer_short(
         &self,
         question: &Question,
+        from: IpAddr,
         service: &str,
         namespace: String,
         transport: Transport,
     ) -> Option<Vec<u8>> {
-        let found = self.lookup.instances(service.to_owned(), namespace).await;
+        let found = self.lookup.instances_for(from, service.to_owned(), namespace).await;
         let found = found.filter(|instances| !instances.is_empty())?;
         answer::encode(&question.answer(&self.domain, Some(&found)), question.limit(transport))
     }

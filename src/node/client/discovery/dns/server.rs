@@ -54,12 +54,14 @@ impl Responder {
             return self.answer_other(packet, Ipv4Addr::UNSPECIFIED.into(), transport).await;
         }
         let from = self.client.unwrap_or(from);
-        let in_project = self.answer_in_project(packet, from, transport);
+        let in_project = self.answer_in_project(packet, from, transport).await;
         if in_project.is_some() {
             return in_project;
         }
         let aliases = self.lookup.aliases(from);
-        if let Some(response) = alias::respond(packet, &self.domain, &aliases, transport) {
+        if let Some((response, allocs)) = alias::respond(packet, &self.domain, &aliases, transport)
+        {
+            self.lookup.wake(from, allocs).await;
             return Some(response);
         }
         let question = match question::read(packet, &self.domain) {
@@ -71,11 +73,11 @@ impl Responder {
         let instances = match &question.wanted {
             QueryTarget::Service { name, namespace } => {
                 let namespace = namespace.clone().unwrap_or_else(|| self.lookup.namespace(from));
-                let found = self.lookup.instances(name.clone(), namespace.clone()).await;
+                let found = self.lookup.instances_for(from, name.clone(), namespace.clone()).await;
                 let lower = namespace.to_ascii_lowercase();
                 // Some resolvers randomize the case of names against spoofing.
                 if found.as_ref().is_some_and(Vec::is_empty) && lower != namespace {
-                    self.lookup.instances(name.clone(), lower).await
+                    self.lookup.instances_for(from, name.clone(), lower).await
                 } else {
                     found
                 }

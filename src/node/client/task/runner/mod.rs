@@ -549,7 +549,7 @@ impl Runner {
             is_deregistering: self.lifecycle.is_deregistering(),
             image: self.image.as_ref().map(|image| image.id),
             oom_kills: self.oom_kills,
-            wake_failure: self.sleep.failure.clone(),
+            wake_failure: self.sleep.failure(),
         };
         self.out.send_replace(snapshot);
         self.permit.take_if(|_| self.handle.is_some());

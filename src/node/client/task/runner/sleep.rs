@@ -1,30 +1,44 @@
 //! The [sleep](crate::sleep) of one task. Its lifecycle waits for a release, as in a group restart,
 //! and reports that only once the task is to wake.
 
+use std::time::{Duration, Instant};
+
 use nix::sys::signal::Signal;
 use stead_driver::TaskHandle;
 use stead_model::allocation::TaskPhase;
-use stead_model::sleep::{SLEEPING, WAKING, is_task_sleeping};
-use stead_sys::error;
+use stead_model::sleep::{SLEEPING, Settings, WAKING, is_task_sleeping};
+use stead_sys::{clock, error};
 
 use super::container::PRE_STOP_TIME;
 use super::{Action, Runner};
 use crate::context;
 use crate::sleep::{Step, sockets};
 use crate::task::event::TaskEventKind;
-use crate::task::lifecycle::LifecycleConfig;
+use crate::task::lifecycle::{LifecycleConfig, StopReason};
 use crate::task::policy::lifecycle_config;
 use crate::task::{hooks, kept_layer};
 
 const KILLED: &str = "Killed before it had shut down for its sleep; hint: check its stop signal, \
                       or raise `kill_timeout` (in Compose, `stop_grace_period`)";
+const FAILURE_EVENT: &str = "Wake Failure";
+/// A task without a port or a check is ready at once. An error this soon is still a failed wake.
+const START_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Sleep {
     /// Whether the task wakes as soon as it has stopped.
     is_wanted: bool,
-    /// The reason why the last wake failed, until the next start.
-    pub(super) failure: Option<String>,
+    /// The reason why the last start after a sleep failed, until one succeeds.
+    failure: Option<String>,
+    /// The time when the last wake succeeded.
+    ready_at: Option<Instant>,
+}
+
+impl Sleep {
+    /// Returns no failure while the next wake is only waiting for the stop.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.failure.clone().filter(|_| !self.is_wanted)
+    }
 }
 
 /// Whether the restart policy restarts the task. A requested restart has no reason.
@@ -74,10 +88,24 @@ impl Runner {
                 }
                 self.advance_sleep().await;
             }
-            Step::Finish(failure) if self.is_waking() => self.finish_wake(failure),
+            Step::Finish(None) if self.is_waking() && self.lifecycle.is_running() => {
+                self.sleep = Sleep { ready_at: Some(clock::monotonic()), ..Sleep::default() };
+                self.end_sleep();
+                self.save();
+            }
+            Step::Finish(Some(cause)) if self.is_waking() => {
+                self.finish_start().await;
+                self.fail_wake(cause);
+            }
             Step::Finish(_) => {}
         }
         self.publish();
+    }
+
+    fn begin_sleep(&mut self) {
+        self.sleep = Sleep::default();
+        SLEEPING.clone_into(&mut self.row.state.paused);
+        self.note("Sleeping", "Stopped until the next request");
     }
 
     async fn fall_asleep(&mut self) -> Result<(), String> {
@@ -87,9 +115,7 @@ impl Runner {
         let found = found.map_err(|cause| format!("failed to list the task's sockets: {cause}"))?;
         kept_layer::keep_asleep(&handle.stored().state, self.image.as_ref(), &found.listening)
             .map_err(|cause| error::chain(&cause))?;
-        self.sleep = Sleep::default();
-        SLEEPING.clone_into(&mut self.row.state.paused);
-        self.note("Sleeping", "Stopped until the next request");
+        self.begin_sleep();
         // Otherwise the next agent could take the exit for a crash.
         self.commit().await.map_err(|cause| cause.text)?;
         self.publish();
@@ -130,6 +156,8 @@ impl Runner {
     /// Continues the stop of a task that began to fall asleep under the previous agent.
     pub(super) fn stop_for_sleep(&mut self) {
         if self.is_sleeping() {
+            let failure = self.row.state.events.last().filter(|it| it.kind == FAILURE_EVENT);
+            self.sleep.failure = failure.map(|it| it.display_message.clone());
             self.stop_with(self.stop_config());
         }
     }
@@ -149,6 +177,8 @@ impl Runner {
         }
         if std::mem::take(&mut self.sleep.is_wanted) {
             WAKING.clone_into(&mut self.row.state.paused);
+            // Each wake has all restart attempts. A waiting task has nothing to abandon.
+            drop(self.lifecycle.revive());
             if self.kept.is_some() {
                 self.arm_hooks(false);
             }
@@ -157,16 +187,41 @@ impl Runner {
         }
     }
 
-    fn finish_wake(&mut self, mut failure: Option<String>) {
+    /// Puts the task back to sleep, unless it is being stopped or its job no longer sleeps.
+    fn fail_wake(&mut self, mut cause: String) {
+        crate::mask::in_alloc(&self.alloc.id, &mut cause);
+        tracing::warn!(job = %self.alloc.job_id, task = %self.task, cause, "task failed to wake");
         self.end_sleep();
-        if let Some(cause) = &mut failure {
-            crate::mask::in_alloc(&self.alloc.id, cause);
-            let cause = cause.as_str();
-            tracing::warn!(job = %self.alloc.job_id, task = %self.task, cause, "task failed to wake");
-            self.note("Wake Failure", format!("Failed to wake: {cause}"));
+        let may_sleep = self.alloc.job.as_deref().and_then(Settings::of).is_some();
+        if may_sleep && self.lifecycle.purpose() == StopReason::None {
+            self.begin_sleep();
+            let actions = self.lifecycle.revive();
+            self.perform_all(actions);
+            self.stop_with(self.stop_config());
         }
-        self.sleep.failure = failure;
-        self.save();
+        self.note(FAILURE_EVENT, format!("Failed to wake: {cause}"));
+        self.sleep.failure = Some(cause);
+    }
+
+    /// Records a failed start. The wake continues for as long as the restart policy retries.
+    fn review_wake(&mut self, actions: &[Action]) {
+        let Some(Action::Tell(event)) = actions.first() else { return };
+        let gives_up =
+            matches!(actions.last(), Some(Action::Tell(TaskEventKind::NotRestarting(_))));
+        let has_exited = matches!(actions, [Action::Tell(TaskEventKind::Terminated(_))]);
+        let is_early = self.sleep.ready_at.is_some_and(|at| at.elapsed() < START_TIME)
+            && self.row.state.paused.is_empty();
+        if (self.is_waking() && (gives_up || has_exited)) || (is_early && gives_up) {
+            self.fail_wake(event.sentence());
+        } else if self.is_waking() && actions.iter().any(is_retry) {
+            let cause = self.sleep.failure.insert(event.sentence());
+            crate::mask::in_alloc(&self.alloc.id, cause);
+            if self.kept.is_some() {
+                self.arm_hooks(false);
+            }
+        } else if !self.is_waking() && matches!(event, TaskEventKind::Started) {
+            self.sleep.failure = None;
+        }
     }
 
     /// Leaves the task to its ordinary lifecycle.
@@ -178,31 +233,23 @@ impl Runner {
 
     /// Drops the actions that describe a sleep as a restart, and ends a wake that has failed.
     pub(super) fn review_for_sleep(&mut self, actions: &mut Vec<Action>) {
+        self.review_wake(actions);
         let is_dead = self.lifecycle.phase() == TaskPhase::Dead;
         if self.is_sleeping() && !is_dead {
             if let Some(Action::Tell(TaskEventKind::Terminated(exit))) = actions.first()
                 && exit.signal == Signal::SIGKILL as i32
                 && exit.signal != self.row.kill_signal
+                && self.sleep.failure.is_none()
             {
                 tracing::warn!(job = %self.alloc.job_id, task = %self.task, "task was killed while falling asleep");
                 self.note("Sleep Timeout", KILLED);
             }
             actions.retain(|it| !matches!(it, Action::Tell(_) | Action::CountRestart));
         }
-        match actions.first() {
-            Some(Action::Tell(TaskEventKind::Started)) => self.sleep.failure = None,
-            Some(Action::Tell(cause))
-                if self.is_waking()
-                    && (self.lifecycle.has_failed() || actions.iter().any(is_retry)) =>
-            {
-                self.finish_wake(Some(cause.sentence()));
-            }
-            _ if is_dead && self.is_waking() => {
+        if is_dead {
+            if self.is_waking() {
                 self.sleep.failure = Some("the task has stopped".to_owned());
             }
-            _ => {}
-        }
-        if is_dead {
             if is_task_sleeping(&self.row.state) && self.kept.is_none() && self.handle.is_none() {
                 (self.image, self.row.image) = (None, None);
             }

@@ -11,6 +11,7 @@ use stead_sys::tasks::CancellationToken;
 
 use super::{Completion, Runner};
 use crate::context::ClientContext;
+use crate::project::Start;
 use crate::task::event::TaskEventKind;
 use crate::task::handle::TaskCommand;
 use crate::task::prepare::{self, PrepareError, PreparedTask};
@@ -86,7 +87,7 @@ impl Runner {
                     return Ok(ready);
                 }
                 if is_waking {
-                    client.projects.wait_to_resume(&alloc, &task, emit).await;
+                    client.projects.wait(&alloc, &task, Start::Resumed, emit).await;
                 } else if !is_requested {
                     client.projects.wait_for_dependencies(&alloc, &task, has_run, emit).await;
                 }

@@ -47,7 +47,7 @@ impl State {
     }
 
     /// Returns the allocations behind all service instances that the templates read.
-    pub(super) fn instances(&self) -> BTreeSet<AllocId> {
+    pub(in crate::template) fn instances(&self) -> BTreeSet<AllocId> {
         let mut all = self.cache.instances();
         let external =
             self.external_reads.keys().filter_map(|query| self.cache.external.data(query));

@@ -74,6 +74,8 @@ pub(super) enum ServerCall {
     Survey(JobKey),
     /// Returns whether the operator has stopped a service of the job.
     HasStoppedService(JobKey),
+    /// Returns the allocations that may sleep.
+    Sleepers,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -81,6 +83,9 @@ pub(super) struct Report {
     pub usage: Usage,
     /// Whether the node's proxy has a route to one of the allocations.
     pub has_route: bool,
+    /// The allocations whose address another job has from a template, each with that job's ID.
+    /// `None` from a release whose lookups wake nothing.
+    pub readers: Option<Vec<(AllocId, String)>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -130,9 +135,15 @@ impl Ingress {
                     })?,
                     None => Usage::default(),
                 };
+                self.lookups.expect(&allocs);
+                let reader = |id: &AllocId| {
+                    let other = node.readers_of(id).into_iter().find(|it| *it != job)?;
+                    Some((id.clone(), String::from(&*other.id)))
+                };
+                let readers = Some(allocs.iter().filter_map(reader).collect());
                 let applied = self.applied.borrow();
                 let has_route = allocs.iter().any(|alloc| applied.routes_to(alloc.as_str()));
-                Ok(json!(Report { usage, has_route }))
+                Ok(json!(Report { usage, has_route, readers }))
             }
         }
     }
@@ -179,7 +190,17 @@ impl Ingress {
                 calls.push(self.ask_server::<()>(ServerCall::Forward(other, call)));
             }
         }
-        futures::future::join_all(calls).await;
+        // A part that only repeats a failing start no longer counts as waking.
+        let only_failures = async {
+            tokio::time::sleep(CALL_TIMEOUT).await;
+            while !self.begin_wake_elsewhere(node, job, Purpose::Use).await.is_empty() {
+                tokio::time::sleep(CALL_TIMEOUT).await;
+            }
+        };
+        tokio::select! {
+            _ = futures::future::join_all(calls) => {}
+            () = Box::pin(only_failures) => {}
+        }
     }
 
     /// Begins to wake a job that has parts on other nodes. Returns the nodes that are not ready.

@@ -7,9 +7,10 @@
 //! A proxy forwards to an app only under a lease, which is the response to a wake. The app's node
 //! therefore has the last use by any proxy, and its `monitor` stops the app only after all leases
 //! have expired. `policy` selects the groups that stay awake, and `calls` connects the nodes.
+//! `lookup` takes leases for the tasks that resolve an app's name.
 
 mod calls;
-pub(super) mod leader;
+pub(super) mod lookup;
 pub(super) mod monitor;
 mod on_request;
 pub(super) mod policy;

@@ -2,7 +2,7 @@
 //! A node without apps, and an app that sleeps, have no timer.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -32,6 +32,7 @@ pub(crate) async fn run(ingress: &Ingress, node: &ClientEndpoint) {
                     reason: String::new(),
                     was_served: true,
                     routed: BTreeSet::new(),
+                    retried_at: None,
                 };
                 monitors.push(monitor.run().boxed());
             }
@@ -45,6 +46,14 @@ pub(crate) async fn run(ingress: &Ingress, node: &ClientEndpoint) {
     }
 }
 
+/// Returns the groups of `job` that may sleep beside the other jobs of this node.
+pub(super) fn sleeping_groups(node: &ClientEndpoint, job: &Job) -> BTreeSet<String> {
+    let allocs = node.active_allocs();
+    let others: Vec<&Job> = allocs.iter().filter_map(|it| it.job.as_deref()).collect();
+    // The server that allowed the sleep may read Traefik's tags although this node does not.
+    policy::plan(job, &others, true).sleeping
+}
+
 struct Monitor<'a> {
     ingress: &'a Ingress,
     node: &'a ClientEndpoint,
@@ -55,6 +64,8 @@ struct Monitor<'a> {
     was_served: bool,
     /// The sleeping allocations to which this node's proxy last had a route.
     routed: BTreeSet<String>,
+    /// The last time when a need of the cluster repeated failed wakes.
+    retried_at: Option<Instant>,
 }
 
 impl Monitor<'_> {
@@ -79,13 +90,7 @@ impl Monitor<'_> {
     /// Whether a sleeping group may no longer sleep, as when a new job shares its network.
     fn is_needed(&self, app: &App) -> bool {
         let sleeping = app.sleeping_groups();
-        if sleeping.is_empty() {
-            return false;
-        }
-        let allocs = self.node.active_allocs();
-        let others: Vec<&Job> = allocs.iter().filter_map(|it| it.job.as_deref()).collect();
-        // The server that allowed the sleep may read Traefik's tags although this node does not.
-        !sleeping.is_subset(&policy::plan(app.job(), &others, true).sleeping)
+        !sleeping.is_empty() && !sleeping.is_subset(&sleeping_groups(self.node, app.job()))
     }
 
     /// Whether this node's ingress has ceased to serve the app. That wakes it once, and it sleeps
@@ -113,7 +118,7 @@ impl Monitor<'_> {
         let has_lost_route = self.has_lost_route(app);
         let (node, job) = (self.node, &self.job);
         let Some(settings) = Settings::of(app.job()) else {
-            node.begin_wake(job).await;
+            app.retry_wake().await;
             return None;
         };
         let retry = settings.after.to_std().min(RETRY_INTERVAL);
@@ -121,6 +126,10 @@ impl Monitor<'_> {
             has_lost_ingress || has_lost_route || app.is_deploying() || self.is_needed(app);
         if is_used {
             record(node, job, Purpose::Use);
+            if self.retried_at.is_none_or(|at| at.elapsed() >= retry) {
+                self.retried_at = Some(stead_sys::clock::monotonic());
+                app.retry_wake().await;
+            }
         }
         // A wake may have begun under the previous agent, or for an exec session on this node.
         if is_used || app.is_waking() {

@@ -1,5 +1,5 @@
 //! Validates the sleep settings of a job, and selects the groups that sleep. Only a request through
-//! the ingress wakes an app, so a group with other clients stays awake.
+//! the ingress or a lookup wakes an app, so a group whose clients may need neither stays awake.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use stead_model::sleep::{AFTER_META, GROUP_META, IGNORE_PATHS_META, Settings};
 use stead_model::task_network::TaskNetwork;
-use stead_model::{Job, JobStatus, JobType, Service, TaskGroup, job_meta, project};
+use stead_model::{Job, JobStatus, JobType, Service, Task, TaskGroup, job_meta, project};
 
 use crate::feature::feed::may_route;
 
@@ -15,6 +15,7 @@ pub(super) const NO_ROUTE: &str = "no route of the ingress could wake it; hint: 
                                    and a running instance; see `stead ingress status`";
 const IGNORED_ROOT: &str = "visitors of the start page do not wake the app, because `/` is an \
                             ignored path; hint: point the monitor at another path";
+const SCHEDULERS: &str = "cron crond crontab cronjob supercronic ofelia schedule scheduler beat";
 
 #[derive(Debug, Default)]
 pub(super) struct Plan {
@@ -77,7 +78,17 @@ pub(crate) fn warnings<'a>(
     let plan = plan(job, &others.collect::<Vec<_>>(), traefik);
     let effect = if plan.sleeping.is_empty() { "never sleeps" } else { "sleeps only in part" };
     let root = settings.ignore_paths.iter().any(|it| it == "/").then(|| IGNORED_ROOT.to_owned());
-    plan.reasons.iter().map(|reason| format!("the app {effect}: {reason}")).chain(root).collect()
+    let (noun, keep) = terms(job, false);
+    let sleeping = job.task_groups.iter().filter(|it| plan.sleeping.contains(&it.name));
+    let scheduled = sleeping.filter(|it| choice(it).is_none() && it.tasks.iter().any(has_schedule));
+    let missed = scheduled.map(|TaskGroup { name, .. }| {
+        format!(
+            "{noun} {name:?} runs no scheduled work while the app sleeps; hint: set {keep} to keep \
+             it awake, or `true` to accept that"
+        )
+    });
+    let reasons = plan.reasons.iter().map(|reason| format!("the app {effect}: {reason}"));
+    reasons.chain(root).chain(missed).collect()
 }
 
 /// Whether requests to the service wake the app. Datagrams do not.
@@ -115,19 +126,38 @@ fn direct_access(job: &Job, group: &TaskGroup, traefik: bool) -> Option<String> 
 fn use_by(job: &Job, group: &TaskGroup, other: &Job) -> Option<String> {
     let own = project::networks(job, group);
     let mut theirs = other.task_groups.iter().flat_map(|it| project::networks(other, it));
-    if let Some(network) = theirs.find(|it| own.contains(it)) {
-        return Some(format!("shares the network {network:?} with {:?}", other.id));
+    let network = theirs.find(|it| own.contains(it))?;
+    Some(format!("shares the network {network:?} with {:?}", other.id))
+}
+
+/// Returns the job's word for a group, and the way to set the group's [`choice`] to `value`.
+fn terms(job: &Job, value: bool) -> (&'static str, String) {
+    if project::is_project(job) {
+        ("service", format!("`x-stead-sleep: {value}` in the service"))
+    } else {
+        ("group", format!("`stead_sleep = \"{value}\"` in the group's `meta`"))
     }
-    let is_named = |service: &&Service| {
-        // The first matches the template functions `service` and `nomadService`.
-        let names = [format!("ervice \"{}\"", service.name), format!("{}.service.", service.name)];
-        other.task_groups.iter().flat_map(|it| &it.tasks).any(|task| {
-            let templates = task.templates.iter().map(|it| &it.embedded_tmpl);
-            templates.chain(task.env.values()).any(|text| names.iter().any(|it| text.contains(it)))
-        })
-    };
-    let service = group.all_services().find(is_named)?;
-    Some(format!("has the service {:?}, which job {:?} uses", service.name, other.id))
+}
+
+/// Returns the reason to stay awake for the job `reader`, which connects without a lookup.
+pub(super) fn read_by(job: &Job, group: &TaskGroup, reader: &str) -> Option<String> {
+    let ((noun, setting), name) = (terms(job, true), &group.name);
+    choice(group).is_none().then(|| {
+        format!(
+            "job {reader:?} has the address of {noun} {name:?} from a template; hint: use its DNS \
+             name there, or set {setting} to sleep anyway"
+        )
+    })
+}
+
+/// Whether the task's name, image or command, or the name of a variable, mentions a scheduler.
+fn has_schedule(task: &Task) -> bool {
+    let setting = |key: &str| Some(task.config.as_ref()?.get(key)?.to_string());
+    let settings = ["image", "entrypoint", "command", "args"].into_iter().filter_map(setting);
+    settings.chain(task.env.keys().cloned()).chain([task.name.clone()]).any(|text| {
+        let mut words = text.split(|c: char| !c.is_ascii_alphabetic());
+        words.any(|word| SCHEDULERS.split(' ').any(|it| it.eq_ignore_ascii_case(word)))
+    })
 }
 
 /// Selects the groups of `job` that sleep while the jobs `others` run.
@@ -144,11 +174,7 @@ pub(super) fn plan(job: &Job, others: &[&Job], traefik: bool) -> Plan {
     if one_offs.any(|it| job_meta::project(it).text == Some(job.id.as_str())) {
         return Plan::default();
     }
-    let (noun, setting) = if project::is_project(job) {
-        ("service", "`x-stead-sleep: true` in the service")
-    } else {
-        ("group", "`stead_sleep = \"true\"` in the group's `meta`")
-    };
+    let (noun, setting) = terms(job, true);
     let (mut plan, mut open) = (Plan::default(), Vec::new());
     for group in groups().filter(|group| choice(group) != Some(true)) {
         let (name, used) = (&group.name, || others.iter().find_map(|it| use_by(job, group, it)));
@@ -156,7 +182,7 @@ pub(super) fn plan(job: &Job, others: &[&Job], traefik: bool) -> Plan {
             "is set to stay awake".to_owned()
         } else if let Some(cause) = direct_access(job, group, traefik).or_else(used) {
             format!(
-                "{cause}, and only the ingress wakes an app; hint: set {setting} to sleep anyway"
+                "{cause}, and a direct connection wakes no app; hint: set {setting} to sleep anyway"
             )
         } else {
             continue;
@@ -235,6 +261,24 @@ mod tests {
         assert_eq!(sleeping(&app, &[&app]), ["db", "web"]);
         assert_eq!(sleeping(&app, &[&job("b", &shared, &none)]), ["web"]);
         let client = json!({"Tasks": [{"Env": {"URL": "http://a.service.consul"}}]});
-        assert_eq!(sleeping(&app, &[&job("b", &client, &none)]), [""; 0]);
+        assert_eq!(
+            sleeping(&app, &[&job("b", &client, &none)]),
+            ["db", "web"],
+            "a lookup wakes it"
+        );
+    }
+
+    #[test]
+    fn a_scheduler_that_would_sleep_gets_a_warning() {
+        let found = |db: Value| warnings(&job("a", &json!({}), &db), std::iter::empty(), false);
+        for task in [
+            json!({"Name": "app-cron"}),
+            json!({"Config": {"entrypoint": ["/cron.sh"]}}),
+            json!({"Env": {"CRON_MIN": "5"}}),
+        ] {
+            assert!(found(json!({"Tasks": [task]})).concat().contains("no scheduled work"));
+            assert_eq!(found(json!({"Tasks": [task], "Meta": {GROUP_META: "true"}})), [""; 0]);
+        }
+        assert_eq!(found(json!({"Tasks": [{"Name": "micron"}]})), [""; 0]);
     }
 }

@@ -112,7 +112,9 @@ impl Ingress {
             ServerCall::Forward(_, call) => call.timeout(),
             ServerCall::BeginWake(..) => BEGIN_TIMEOUT,
             ServerCall::Wake(..) => WAKE_TIMEOUT + CALL_TIMEOUT,
-            ServerCall::Survey(_) | ServerCall::HasStoppedService(_) => CALL_TIMEOUT,
+            ServerCall::Survey(_) | ServerCall::Sleepers | ServerCall::HasStoppedService(_) => {
+                CALL_TIMEOUT
+            }
         } + BEGIN_TIMEOUT;
         // This limit passes before the RPC's, so that the connection is not taken for broken.
         let sent = timeout(limit, self.call_rpc::<Reply>(METHOD, &call, 2 * limit)).await;
@@ -189,6 +191,7 @@ impl Ingress {
             ServerCall::HasStoppedService(job) => {
                 Ok(Value::Bool(has_stopped_service(&server.state(), &job)))
             }
+            ServerCall::Sleepers => Ok(json!(super::lookup::sleepers(&server.state()))),
             ServerCall::Survey(job) => {
                 let state = server.state();
                 self.survey(&state, job).await.map(|verdict| json!(verdict))
@@ -216,23 +219,25 @@ impl Ingress {
         let call = NodeCall::Report { job: key, groups: groups.clone(), allocs };
         let (results, mut reports) = (self.send_to_all(&nodes, call).await, Vec::<Report>::new());
         for (node, result) in nodes.iter().zip(results) {
-            let cause = match result {
-                Ok(value) => {
-                    reports.push(decode(value)?);
+            let cause = match result.and_then(decode::<Report>) {
+                Ok(report) if report.readers.is_some() => {
+                    reports.push(report);
                     continue;
                 }
-                Err(error) if error.kind == ErrorKind::NotFound => {
-                    "it runs an older release".into()
-                }
-                Err(error) => error.text,
+                Err(error) if error.kind != ErrorKind::NotFound => error.text,
+                Ok(_) | Err(_) => "it runs an older release".into(),
             };
             return Ok(Verdict::Blocked(format!("failed to query node {}: {cause}", node.name)));
         }
+        let mut readers = reports.iter().flat_map(|it| it.readers.iter().flatten());
+        let read = readers.find_map(|(id, by)| policy::read_by(job, state.alloc(id)?.group()?, by));
         let is_internal = |port: &u16| reports.iter().any(|it| it.usage.outbound.contains(port));
         Ok(if reports.iter().any(|it| it.usage.is_busy) {
             Verdict::Busy
         } else if !reports.iter().any(|it| it.has_route) {
             Verdict::Blocked(policy::NO_ROUTE.to_owned())
+        } else if let Some(reason) = read {
+            Verdict::Blocked(reason)
         } else if reports.iter().flat_map(|it| &it.usage.inbound).all(is_internal) {
             Verdict::Sleep(groups)
         } else {
