@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use stead_model::endpoint::Endpoint;
 use stead_model::sleep::{AFTER_META, GROUP_META, IGNORE_PATHS_META, Settings};
 use stead_model::task_network::TaskNetwork;
 use stead_model::{Job, JobStatus, JobType, Service, Task, TaskGroup, job_meta, project};
@@ -99,13 +100,16 @@ fn wakes(service: &Service, traefik: bool) -> bool {
 
 /// Describes how clients reach the group without the ingress.
 fn direct_access(job: &Job, group: &TaskGroup, traefik: bool) -> Option<String> {
-    let is_project = project::is_project(job);
+    let (is_project, endpoint) = (project::is_project(job), Endpoint::of(group));
     let is_on_host = group.tasks.iter().any(|task| group.task_network(task) == TaskNetwork::Host);
     if (is_project && is_on_host)
         || group.network_mode().starts_with("cni/")
-        || job_meta::host_links(group).is_set()
+        || endpoint.networks.values().any(|it| it.lan.is_some())
     {
         return Some("is in the host's network or the LAN".to_owned());
+    }
+    if let Some(address) = endpoint.fixed().next() {
+        return Some(format!("has the fixed address {address}"));
     }
     let is_routed =
         |label: &str| group.all_services().any(|it| it.port_label == label && wakes(it, traefik));
@@ -252,6 +256,17 @@ mod tests {
         assert_eq!(sleeping(&job("a", &port, &none), &[]), [""; 0]);
         port["Meta"] = json!({GROUP_META: "true"});
         assert_eq!(sleeping(&job("a", &port, &none), &[]), ["db", "web"]);
+    }
+
+    #[test]
+    fn a_fixed_address_keeps_a_group_awake_and_a_subnet_does_not() {
+        let with = |addresses: &[&str]| {
+            let endpoint = json!({"data": {"addresses": addresses}}).to_string();
+            let meta = json!({(job_meta::ENDPOINT_META): endpoint, "stead_host_links": "true"});
+            sleeping(&job("a", &json!({}), &json!({"Meta": meta})), &[])
+        };
+        assert_eq!(with(&[]), ["db", "web"]);
+        assert_eq!(with(&["172.30.0.5"]), ["web"]);
     }
 
     #[test]
