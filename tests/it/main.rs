@@ -26,6 +26,7 @@ mod e2e;
 mod escape;
 mod git;
 mod golden;
+mod homelab;
 mod image;
 mod ingress;
 mod jobs;

@@ -1,0 +1,2 @@
+create database wiki;
+create database notes;
