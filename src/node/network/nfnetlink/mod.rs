@@ -8,7 +8,7 @@ pub(crate) mod wire;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
 
-use nix::sys::socket::sockopt::{ReceiveTimeout, SndBuf, SndBufForce};
+use nix::sys::socket::sockopt::{RcvBuf, RcvBufForce, ReceiveTimeout, SndBuf, SndBufForce};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, getsockname,
     recv, send, setsockopt, socket,
@@ -23,6 +23,9 @@ const INTERRUPTED: u16 = as_u16(libc::NLM_F_DUMP_INTR);
 
 /// Maximum size of one datagram of a dump.
 const RECEIVE_BUFFER_BYTES: usize = 32 * 1024;
+/// Limit of unread nftables notifications; an empty queue uses no memory. An overflow counts as a
+/// change by another program, and the agent's own writes at its start exceed the default limit.
+const NOTIFICATION_QUEUE_BYTES: usize = 8 * 1024 * 1024;
 /// The kernel responds within microseconds. The timeout only keeps a bug from blocking forever.
 const RESPONSE_TIMEOUT_SECS: i64 = 10;
 
@@ -189,7 +192,10 @@ impl Notifications {
     pub(crate) fn nftables() -> io::Result<Self> {
         let group = 1 << (libc::NFNLGRP_NFTABLES - 1);
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        Ok(Self(bind_socket(group, flags)?))
+        let fd = bind_socket(group, flags)?;
+        setsockopt(&fd, RcvBufForce, &NOTIFICATION_QUEUE_BYTES)
+            .or_else(|_| setsockopt(&fd, RcvBuf, &NOTIFICATION_QUEUE_BYTES))?;
+        Ok(Self(fd))
     }
 
     /// Subscribes to changes of IPv4 and IPv6 addresses instead.
