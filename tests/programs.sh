@@ -12,6 +12,10 @@ declare -A packages=(
   [gitea]=gitea=1.25.5 [postgres]=postgresql=18 [ntfy]=ntfy=2.21.0 [syncthing]=syncthing=2.0.15
   [pebble]=pebble=2.10.3 [pebble-challtestsrv]=pebble=2.10.3 [prometheus]=prometheus=2.34.0
   [python-aioquic]=aioquic=1.10.0 [rclone]=rclone [restic]=restic=0.18.1 [traefik]=traefik=3.7.1 [vault]=vault=2.0.1
+  # Directories of image layers, each with the revision of its recipe in tests/catalog/layers.sh.
+  [actual-layers]=actual-layers=1 [gitea-layers]=gitea-layers=1 [home-assistant-layers]=home-assistant-layers=1
+  [miniflux-layers]=miniflux-layers=1 [n8n-layers]=n8n-layers=1 [ntfy-layers]=ntfy-layers=1
+  [syncthing-layers]=syncthing-layers=1 [wordpress-layers]=wordpress-layers=1
 )
 root=$(realpath -m "${STEAD_TEST_PROGRAMS:-${CARGO_TARGET_DIR:-target}/programs}")
 mkdir -p "$root"
@@ -46,6 +50,7 @@ build_buildkit() {
 
 install_package() {
   case $package in
+    *-layers=*) bash tests/catalog/layers.sh "${program%-layers}" "$prefix/bin/$program" ;;
     aioquic=*) from_pypi ;;
     buildkit=*) build_buildkit ;;
     # Debian's Pebble has no renewal information (ARI), and conda-forge's package of that name is another program.

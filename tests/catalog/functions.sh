@@ -38,8 +38,8 @@ END
   cp latest v2/app/manifests
 }
 
-# Loads an image with the name and the user of the catalog's PostgreSQL, from the directory `db`.
-postgres_image() {
+# Writes the directory `db` and the configuration `db.json` of an image with the user of the catalog's PostgreSQL.
+postgres_files() {
   mkdir db
   bash "$HARNESS/../postgres-image.sh" postgres.tar
   tar -xOf postgres.tar layer.tar | tar -x -C db --exclude ./bin/sh
@@ -48,9 +48,16 @@ postgres_image() {
 if [ ! -e "$PGDATA/PG_VERSION" ]; then
   initdb --no-sync --auth trust --username "$POSTGRES_USER"
   echo "create database $POSTGRES_USER" | postgres --single -F postgres
+  echo "alter user $POSTGRES_USER password '$POSTGRES_PASSWORD'" | postgres --single -F postgres
+  echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
 fi
-exec postgres -c unix_socket_directories=/tmp -c jit=off
+exec postgres -c listen_addresses='*' -c unix_socket_directories=/tmp -c jit=off
 END
   tar -xOf postgres.tar --wildcards '[0-9a-f]*.json' | jq .config >db.json
+}
+
+# Loads that image under the catalog's name.
+postgres_image() {
+  postgres_files
   image postgres:17-alpine "$(<db.json)" db
 }

@@ -16,7 +16,6 @@ root=$work/root
 umask 022
 mkdir -p "$root"/{bin,etc,tmp}
 chmod 1777 "$root/tmp"
-printf 'root:x:0:0::/:/bin/sh\ngit:x:1000:1000::/tmp:/bin/sh\n' >"$root/etc/passwd"
 
 # Copies a program with its libraries.
 add() {
@@ -28,34 +27,15 @@ add /bin/busybox
 for applet in $(busybox --list); do [ -e "$root/bin/$applet" ] || ln -s busybox "$root/bin/$applet"; done
 add "$program"
 case $app in
-  ntfy) config='"Entrypoint": ["ntfy"], "Env": ["PATH=/bin"]' ;;
-  gitea)
-    add /usr/bin/git
-    install -d -o 1000 -g 1000 "$root"/{etc,var/lib}/gitea
-    install -m 755 /dev/stdin "$root/bin/start" <<'END'
-#!/bin/sh -e
-env | sed -n 's/^GITEA__\([a-z]*\)__/[\1]\n/p' >"$GITEA_APP_INI"
-exec "$@"
-END
-    config='"Entrypoint": ["start"], "User": "1000:1000",
-            "Env": ["PATH=/bin", "GITEA_WORK_DIR=/var/lib/gitea", "GITEA_APP_INI=/etc/gitea/app.ini"]'
-    ;;
-  syncthing)
-    # The program needs the dynamic loader, which `ldd` does not list for it.
-    add /usr/bin/getconf
-    install -m 755 /dev/stdin "$root/bin/entrypoint.sh" <<'END'
-#!/bin/sh -e
-chown 1000:1000 "$HOME"
-exec nsenter -S 1000 -G 1000 -- "$@"
-END
-    config='"Entrypoint": ["/bin/entrypoint.sh", "syncthing"], "Env": ["PATH=/bin", "HOME=/var/syncthing"]'
-    ;;
-  *) echo "image.sh: unknown app $app" >&2; exit 2 ;;
+  gitea) add /usr/bin/git ;;
+  # The program needs the dynamic loader, which `ldd` does not list for it.
+  syncthing) add /usr/bin/getconf ;;
 esac
+config=$(bash "$here/layout.sh" "$app" "$root")
 
 tar --create --numeric-owner --file "$work/layer.tar" --directory "$root" .
 cat >"$work/config.json" <<END
-{"architecture": "$(dpkg --print-architecture)", "os": "linux", "config": {$config},
+{"architecture": "$(dpkg --print-architecture)", "os": "linux", "config": $config,
  "rootfs": {"type": "layers", "diff_ids": ["sha256:$(sha256sum "$work/layer.tar" | cut -d' ' -f1)"]}}
 END
 file=$(sha256sum "$work/config.json" | cut -d' ' -f1).json

@@ -102,6 +102,56 @@ fn catalog_updates_roll_back_with_their_database() {
     catalog("rollback");
 }
 
+/// Installs, backs up, updates and restores a catalog entry with its real program.
+fn real_app(app: &str) {
+    let can_run = require_root() && require_program("openssl");
+    if can_run && stead_testkit::conda_program(&format!("{app}-layers")).is_some() {
+        catalog(&format!("apps/{app}"));
+    }
+}
+
+#[test]
+fn real_app_actual() {
+    real_app("actual");
+}
+
+#[test]
+fn real_app_gitea() {
+    real_app("gitea");
+}
+
+#[test]
+fn real_app_home_assistant() {
+    real_app("home-assistant");
+}
+
+#[test]
+fn real_app_miniflux() {
+    if require_program("pg_ctlcluster") {
+        real_app("miniflux");
+    }
+}
+
+#[test]
+fn real_app_n8n() {
+    real_app("n8n");
+}
+
+#[test]
+fn real_app_ntfy() {
+    real_app("ntfy");
+}
+
+#[test]
+fn real_app_syncthing() {
+    real_app("syncthing");
+}
+
+#[test]
+fn real_app_wordpress() {
+    real_app("wordpress");
+}
+
 #[test]
 fn user_namespaces_keep_the_data_of_real_apps() {
     if ["pg_ctlcluster", "nginx", "s6-svscan"].into_iter().all(require_program) {
