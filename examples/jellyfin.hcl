@@ -1,4 +1,4 @@
-# Jellyfin with NVIDIA transcoding. To run it beside ollama.hcl on one card, offer the card as shared (docs/guides/gpus.md).
+# Jellyfin with NVIDIA transcoding. To run it beside ollama.hcl on one card, offer the card as shared (docs/reference/job-reference.md).
 # For Intel or AMD graphics, request "intel/gpu" or "amd/gpu" instead. This job has not been run on a real GPU.
 job "jellyfin" {
   group "jellyfin" {

@@ -1,4 +1,4 @@
-# Ollama on an NVIDIA GPU. To run it beside jellyfin.hcl on one card, offer the card as shared (docs/guides/gpus.md).
+# Ollama on an NVIDIA GPU. To run it beside jellyfin.hcl on one card, offer the card as shared (docs/reference/job-reference.md).
 # This job has not been run on a real GPU.
 job "ollama" {
   group "ollama" {

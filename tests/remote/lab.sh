@@ -33,7 +33,7 @@ exits() {
 # follow HEADING [GUIDE]: runs the shell blocks of a section.
 follow() {
   local script
-  script=$(awk -v heading="## $1" '/^## / { found = $0 == heading } /^```/ { code = !code; next } found && code' \
+  script=$(awk -v heading="## $1" '/^## / { found = $0 == heading } /^```/ { code = /sh$/; next } found && code' \
     "$REPO/docs/guides/${2:-remote-hosts}.md")
   on laptop bash -ec "${script:?}"
 }

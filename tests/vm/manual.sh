@@ -7,6 +7,7 @@ set -uo pipefail
 . /srv/owner.sh
 clone=/home/owner/stead
 page=docs/start/installation.md
+downloads=docs/guides/downloads.md
 ui_host=stead.example.com
 
 prepare_host() {
@@ -33,13 +34,15 @@ END
   chown -R owner: /home/owner
 }
 
-# Prints `FILE|HEADING|COMMAND` for each line of a shell block, except the one that compiles and runs the test suite.
+# Prints `FILE|HEADING|COMMAND` for each line of a shell block, except the one that compiles and runs the test suite,
+# and those for a release, which install.sh runs.
 documented_commands() (
   cd $clone && awk '
     { sub(/^ +/, "") }
     /^```/ { fence = fence ? "" : $0; next }
     !fence && sub(/^#+ /, "") { heading = $0 }
-    fence ~ /^```(sh|bash)$/ && NF && $0 != "bash tests/run.sh" { print FILENAME "|" heading "|" $0 }' README.md $page
+    FILENAME ~ /downloads/ && heading != "Debian package" { next }
+    fence ~ /^```(sh|bash)$/ && NF && $0 != "bash tests/run.sh" { print FILENAME "|" heading "|" $0 }' README.md $page $downloads
 )
 
 follow() { # FILE HEADING [DIRECTORY]
@@ -99,10 +102,10 @@ ok "the user then needs a token" prints 1 token 'stead job status'
 uninstall
 
 rm /home/owner/.cargo/bin/stead
-follow $page 'Debian package'
+follow $downloads 'Debian package'
 check_reinstallation package
 for action in remove purge; do
-  ok "sudo dpkg --$action stead" inline $page "sudo dpkg --$action stead"
+  ok "sudo dpkg --$action stead" inline $downloads "sudo dpkg --$action stead"
   check_state none
 done
 ok "every shell block was run" diff <(documented_commands | sort -u) <(sort -u /run/followed)

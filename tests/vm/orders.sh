@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs as root in the VM that run.sh boots. Checks the table of states in docs/start/installation.md, and upgrades with an
+# Runs as root in the VM that run.sh boots. Checks each order of installation and removal, and upgrades with an
 # invalid configuration.
 # shellcheck disable=SC2317 # the functions are called through ok and until_ok
 set -uo pipefail

@@ -9,6 +9,19 @@ use stead_testkit::lab::Agent;
 use crate::STEAD;
 
 const INDEX: &str = "docs/README.md";
+const WORD_BUDGET: usize = 50_000;
+
+/// The pages below `docs/` that the messages and configuration files of releases name.
+const RELEASED_LINKS: &str = "alerts backup-and-recovery backups configuration docker-socket nixos \
+    public-server regions vault concepts/volumes guides/alerts guides/backups \
+    guides/disaster-recovery guides/migration guides/nixos guides/proxmox guides/public-server \
+    guides/regions guides/upgrade guides/vault reference/compose-reference reference/configuration \
+    reference/docker-socket reference/mixed-versions";
+
+/// Whether the page only links to the new place of its content.
+fn is_redirect(page: &Page) -> bool {
+    page.sections.iter().any(|section| section.heading == "Moved")
+}
 
 /// Returns the fragment that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
@@ -65,9 +78,31 @@ fn readme_is_short_and_links_to_the_index() {
     let lines = std::fs::read_to_string(root().join("README.md")).unwrap().lines().count();
     assert!(lines <= 120, "README.md has {lines} lines");
     let readme = Page::read("README.md");
-    for target in [INDEX, "CHANGELOG.md"] {
+    for target in [INDEX, "CHANGELOG.md", "docs/concepts/risks.md"] {
         assert!(links(&readme).any(|link| link == target), "no link to {target}");
     }
+}
+
+#[test]
+fn the_manual_is_within_its_word_budget() {
+    let exempt = ["CHANGELOG.md", "docs/internals/", "docs/reference/cli.md"];
+    let words: usize = pages()
+        .iter()
+        .filter(|page| !exempt.iter().any(|prefix| page.path.starts_with(prefix)))
+        .map(|page| std::fs::read_to_string(root().join(&page.path)).unwrap())
+        .map(|text| text.split_whitespace().count())
+        .sum();
+    assert!(words <= WORD_BUDGET, "the manual has {words} words");
+}
+
+#[test]
+fn the_links_in_released_messages_resolve() {
+    for name in RELEASED_LINKS.split_whitespace() {
+        let page = Page::read(&format!("docs/{name}.md"));
+        assert!(!is_redirect(&page) || links(&page).next().is_some(), "{name} leads nowhere");
+    }
+    let recovery = Page::read("docs/guides/disaster-recovery.md");
+    assert!(!recovery.section("Damaged or missing files").prose.is_empty());
 }
 
 /// Compares in both directions, so it also fails if `pages` misses a directory.
@@ -76,7 +111,7 @@ fn index_lists_exactly_the_pages() {
     let index = Page::read(INDEX);
     let inside = links(&index).filter(|link| !link.starts_with("../"));
     let listed: BTreeSet<String> = inside.map(|link| format!("docs/{link}")).collect();
-    let paths = pages().into_iter().map(|page| page.path);
+    let paths = pages().into_iter().filter(|page| !is_redirect(page)).map(|page| page.path);
     let found: BTreeSet<String> =
         paths.filter(|path| path.starts_with("docs/") && path != INDEX).collect();
     assert_eq!(listed, found);

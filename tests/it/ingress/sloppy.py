@@ -2,7 +2,7 @@
 
 Usage: sloppy.py INGRESS_PORT TRAEFIK_PORT BACKEND_PORT. Both proxies route `sloppy.test` to the
 backend, which this script runs. Whatever Traefik passes must arrive with the same meaning. The
-cases leave out the differences that docs/reference/ingress-proxy.md lists.
+cases leave out the differences that docs/internals/mechanisms.md lists.
 """
 
 import contextlib

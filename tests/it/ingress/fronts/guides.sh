@@ -1,23 +1,23 @@
 # shellcheck shell=bash
-# Loads the settings of each guide as they are written. HAProxy stands in for the outside service.
+# Loads the settings of the guide as they are written. HAProxy stands in for the outside service.
 . "$(dirname "$0")/lab.sh"
 
-guides=$HARNESS/../../docs/guides
+guide=$HARNESS/../../docs/guides/behind-a-proxy.md
 front 173.245.48.1 https
-tunnel_target=$(sed -n 's|.*service: http://\(.*\):80$|\1|p' "$guides/tunnel.md")
+tunnel_target=$(sed -n 's|.*service: http://\(.*\):80$|\1|p' "$guide")
 SOURCE=127.0.0.1 front 10.9.0.1 http "${tunnel_target:?}"
 kinds=(send-proxy-v2 http tcp)
 ip address add 10.0.0.5 dev lo
 for n in 1 2 3; do SOURCE=10.0.0.5 front 10.9.1.$n "${kinds[n - 1]}"; done
 start </dev/null
 
-# Usage: follow GUIDE BLOCK FRONT CLIENT
+# Usage: follow BLOCK FRONT CLIENT
 follow() {
-  awk -v wanted="$2" '/^```/ { inside = /hcl/ && ++count == wanted; next } inside' "$guides/$1.md" | reload
-  eventually prints "^$4 https" get "$STRANGER" "$3" https://public.internal
-  expect 301 code "$STRANGER" "$3" http://public.internal
-  expect 403 code "$STRANGER" "$3" https://private.internal -H "X-Forwarded-For: $LAN"
-  expect 200 code "$STRANGER" "$3" https://login.internal -H "X-Stead-Token: $(token)"
+  awk -v wanted="$1" '/^```/ { inside = /hcl/ && ++count == wanted; next } inside' "$guide" | reload
+  eventually prints "^$3 https" get "$STRANGER" "$2" https://public.internal
+  expect 301 code "$STRANGER" "$2" http://public.internal
+  expect 403 code "$STRANGER" "$2" https://private.internal -H "X-Forwarded-For: $LAN"
+  expect 200 code "$STRANGER" "$2" https://login.internal -H "X-Stead-Token: $(token)"
   expect 200 code "$LAN" none https://private.internal
   expect 200 code 127.0.0.1 none https://private.internal
   expect '' jq -r '.Problems[].Message' <(stead ingress status -json)
@@ -25,9 +25,9 @@ follow() {
 
 expect '173.245.48.1 https' get "$STRANGER" 173.245.48.1 https://public.internal
 expect '.*173.245.48.1 belongs to Cloudflare.*' stead ingress status
-follow cloudflare 1 173.245.48.1 "$STRANGER"
-follow tunnel 1 10.9.0.1 "$STRANGER"
-follow load-balancer 1 10.9.1.1 "$STRANGER"
-follow load-balancer 2 10.9.1.2 "$STRANGER"
-follow load-balancer 3 10.9.1.3 0.0.0.0
+follow 1 173.245.48.1 "$STRANGER"
+follow 2 10.9.0.1 "$STRANGER"
+follow 3 10.9.1.1 "$STRANGER"
+follow 4 10.9.1.2 "$STRANGER"
+follow 5 10.9.1.3 0.0.0.0
 finish
