@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Usage: run.sh BINARY SCENARIO
+# Usage: run.sh BINARY SCENARIO [ARGUMENT...]
 # Runs a scenario on simulated hosts with real sshd and sudo, in namespaces of their own. Needs root.
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
@@ -18,4 +18,4 @@ if [ -n "${STEAD_TEST_BEFORE:-}" ]; then strip -o "$work/released" "$STEAD_TEST_
 
 # The end of the PID namespace kills every daemon and container.
 env -i WORK="$work" REPO="$here/../.." HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin LC_ALL=C.UTF-8 \
-  unshare --net --mount --pid --kill-child --mount-proc bash "$here/$2.sh" </dev/null
+  unshare --net --mount --pid --kill-child --mount-proc bash "$here/$2.sh" "${@:3}" </dev/null

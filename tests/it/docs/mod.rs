@@ -6,6 +6,7 @@
 
 mod identity;
 mod membership;
+mod output;
 mod packages;
 mod pages;
 mod people;
