@@ -10,7 +10,7 @@ use stead_view::reach::AppReach;
 #[cfg_attr(not(test), expect(clippy::wildcard_imports, reason = "the table names most views"))]
 use stead_view::*;
 
-use super::{DeletedKeys, LocalCa, WrittenSecret};
+use super::{DeletedKeys, LocalCa, RegistryLogin, Uploaded, Warnings, WrittenSecret};
 use crate::{Ignored, routes};
 
 routes! {
@@ -63,6 +63,7 @@ routes! {
     download_data() = GET "data/download" -> Ignored;
     data_files() = GET "data/files" -> DataListing;
     job_data() = GET "data/volumes" -> JobData;
+    upload_data() = PUT "data/upload" -> Uploaded;
     trash() = GET "trash" -> TrashList;
     empty_trash() = DELETE "trash" -> TrashList;
     plan_trash_restore() = GET "trash/plan" -> Vec<String>;
@@ -87,6 +88,9 @@ routes! {
     prune_images() = PUT "client/images/gc" -> RemovedImages;
     load_image() = PUT "client/images/load" -> ImageEvent;
     pull_image() = PUT "client/images/pull" -> ImageEvent;
+    registry_logins() = GET "registry-logins" -> Vec<RegistryLogin>;
+    put_registry_login() = PUT "registry-logins" -> Warnings;
+    remove_registry_login() = DELETE "registry-logins" -> Ignored;
     repositories() = GET "git/repositories" -> Vec<Repository>;
     repository(name) = GET "git/repository/*" -> Repository;
     put_repository(name) = PUT "git/repository/*" -> Repository;

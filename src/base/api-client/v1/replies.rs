@@ -17,6 +17,11 @@ crate::views! { pub, Debug, "PascalCase"
     struct WrittenSecret { version: u64 }
     struct LocalCa { certificate: String }
     struct Joined { warning: String }
+    struct RegistryLogin { registry: String, username: String }
+    /// Whether an upload has moved a file to the trash.
+    struct Uploaded { replaced: bool }
+    /// The settings of a repository that has only a Dockerfile.
+    struct DockerfileSettings { port: u16, volumes: Vec<String> }
     struct Warnings { warnings: Vec<String> }
     /// The data that a deletion has moved to the trash.
     struct Trashed { trash: Option<Vec<TrashEntry>> }
