@@ -133,7 +133,7 @@ fn stored_auth(key: String, entry: Entry) -> Result<Auth, CredentialsError> {
 }
 
 /// Extracts the host from an `auths` key. Older Docker versions wrote URLs as keys.
-fn host(key: &str) -> &str {
+pub(crate) fn host(key: &str) -> &str {
     let rest = key.strip_prefix("https://").or_else(|| key.strip_prefix("http://")).unwrap_or(key);
     canonical_registry(rest.split('/').next().unwrap_or(rest))
 }

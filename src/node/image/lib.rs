@@ -65,6 +65,8 @@ pub use layers::LayerError;
 pub use manifest::{Platform, PlatformError};
 pub use progress::{Event, Notice, Progress};
 pub use reference::{Name, Reference, ReferenceError};
+#[doc(hidden)]
+pub use registry::ClusterLogin;
 pub use registry::{
     HelperError, Mirror, MirrorError, RegistryConfig, RegistryError, RegistrySources, TagFilter,
     TagList, helper_login,

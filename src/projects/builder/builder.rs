@@ -207,10 +207,12 @@ impl Run {
     ) -> Result<Built> {
         let (builder, root) = (Arc::clone(&self.builder), self.root.clone());
         let caller = self.request.credentials.clone();
+        let cluster = builder.store.cluster_docker_config().await;
         let prepared = blocking(move || {
             registries::copy_certificates(&builder.store, &builder.certificates())?;
             files.map_or(Ok(()), |files| upload::unpack(files, &root))?;
-            let file = buildctl::in_memory(&registries::credentials(&builder.store, &caller)?)?;
+            let file =
+                buildctl::in_memory(&registries::credentials(&builder.store, &cluster, &caller)?)?;
             let link = builder.work_dir().join("config.json");
             std::os::unix::fs::symlink(buildctl::shared_path(&file), link).map(|()| file)
         });

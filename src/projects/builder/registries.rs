@@ -64,8 +64,8 @@ pub(crate) fn environment(store: &Store, certificates: &Path) -> BTreeMap<String
     variables
 }
 
-/// Returns a Docker `config.json` with the node's credentials and those of the caller.
-pub(crate) fn credentials(store: &Store, caller: &Secret) -> io::Result<Secret> {
+/// Returns a Docker `config.json` with the credentials of the node, the cluster and the caller.
+pub(crate) fn credentials(store: &Store, cluster: &Value, caller: &Secret) -> io::Result<Secret> {
     let (config, sources) = store.registry_settings();
     let node: Value = match &config.docker_config {
         Some(path) => serde_json::from_str(&stead_sys::text_file::read(path)?)?,
@@ -75,7 +75,7 @@ pub(crate) fn credentials(store: &Store, caller: &Secret) -> io::Result<Secret> 
     let mut helpers = node["credHelpers"].as_object().cloned().unwrap_or_default();
     let mut auths = Map::new();
     for (host, entry) in
-        [&node, &caller].into_iter().filter_map(|it| it["auths"].as_object()).flatten()
+        [&node, cluster, &caller].into_iter().filter_map(|it| it["auths"].as_object()).flatten()
     {
         if entry.as_object().is_some_and(|entry| !entry.is_empty()) {
             auths.insert(host.clone(), entry.clone());

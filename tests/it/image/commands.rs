@@ -74,7 +74,7 @@ fn spooled(agent: &Agent) -> usize {
         .count()
 }
 
-fn push(
+pub(super) fn push(
     registry: &Registry,
     image: &TestImage,
     dir: &Path,

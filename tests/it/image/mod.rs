@@ -6,6 +6,7 @@ mod fake;
 pub(crate) mod fixture;
 mod layers;
 mod local;
+mod logins;
 mod overlay;
 mod pull;
 pub(crate) mod registry;

@@ -2,11 +2,13 @@
 //!
 //! `leader` schedules and performs them, `node` queries registries and pulls images, and `admission`
 //! adjusts submitted jobs. `initial` resolves the ranges of an app that is being installed.
+//! `logins` holds the cluster's credentials for registries.
 
 mod admission;
 mod finder;
 mod initial;
 mod leader;
+mod logins;
 mod node;
 mod routes;
 mod stored;
@@ -19,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures::FutureExt as _;
 use stead_alert::feature::Alerts;
 use stead_backup::feature::Backups;
-use stead_feature::{Context, Feature, Route, Store};
+use stead_feature::{Context, Feature, NodeMethod, Route, Store};
 use stead_http::feature_api::JobOrigin;
 use stead_http::node_api::NodeApiResult;
 use stead_image::{Digest, Image};
@@ -70,6 +72,10 @@ impl Feature for Updates {
         routes::ALL
     }
 
+    fn node_methods(self: Arc<Self>) -> Vec<NodeMethod> {
+        vec![logins::node_method()]
+    }
+
     fn start(self: Arc<Self>) {
         self.while_leading("image updates", &self, |it, store| leader::lead(it, store).boxed());
     }
@@ -81,6 +87,7 @@ impl Feature for Updates {
 
 impl Updates {
     pub fn new(cx: &Arc<Context>, alerts: &Arc<Alerts>, backups: &Arc<Backups>) -> Self {
+        logins::provide(cx);
         Self {
             cx: Arc::clone(cx),
             alerts: Arc::clone(alerts),

@@ -1,8 +1,8 @@
-//! The routes `/v1/updates…`.
+//! The routes `/v1/registry-logins` and `/v1/updates…`.
 
 use std::sync::Arc;
 
-use stead_feature::{Route, Store, decode_or_default, fail, respond, routes};
+use stead_feature::{Route, Store, decode, decode_or_default, fail, respond, routes};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse, Resource};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Capability::{ReadJob, SubmitJob};
@@ -13,7 +13,7 @@ use stead_sys::error::{Error, ErrorKind};
 use stead_view::{ImageStatus, ImageUpdates, UpdateRequest, UpdateRun};
 
 use super::leader::{check, retag, run};
-use super::{JOURNAL, RECORDS, Updates, node, now, read_record, record_path};
+use super::{JOURNAL, RECORDS, Updates, logins, node, now, read_record, record_path};
 use crate::policy::Mode;
 use crate::record::{Journal, Record};
 use crate::spec;
@@ -27,6 +27,10 @@ pub(super) const ALL: &[Route<Updates>] = routes! { |cx: Updates, r|
         => respond(&list(cx, &cx.store()?, r, r.param("job"))?);
     Put "updates/check", Namespace(&[SubmitJob]), Leader => serve_check(cx, r).await;
     Put "updates/apply", Namespace(&[SubmitJob]), Leader => serve_apply(cx, r).await;
+    Get "registry-logins", Management, Leader => respond(&logins::list(&cx.store()?)?);
+    Put "registry-logins", Management, Leader => respond(&logins::put(cx, decode(r.body)?).await?);
+    Delete "registry-logins", Management, Leader =>
+        respond(&logins::remove(&cx.store()?, r.param("registry")).await?);
     Put "client/updates/check", Management, Node => respond(&node::serve_check(cx, r.body).await?);
     Put "client/updates/hold", Management, Node => respond(&node::serve_hold(cx, r.body).await?);
     Put "client/updates/release", Management, Node => {

@@ -23,6 +23,12 @@ pub(super) enum Command {
     Pull(pull::Args),
     List(list::Args),
     Load(load::Args),
+    Login(login::Args),
+    /// Remove the cluster's login for a registry
+    Logout {
+        /// Host name of the registry
+        registry: String,
+    },
     Remove(remove::Args),
     /// Remove all unused images that can be pulled again
     Gc,
@@ -34,6 +40,8 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::List(args) => list::run(args, connection).await,
         Command::Load(args) => load::run(args, connection).await,
         Command::Remove(args) => remove::run(args, connection).await,
+        Command::Login(args) => login::run(args, connection).await,
+        Command::Logout { registry } => login::remove(&registry, connection).await,
         Command::Gc => gc::run(connection).await,
     }
 }

@@ -1,8 +1,9 @@
-//! The container images in a node's store.
+//! The container images in a node's store, and the cluster's logins for registries.
 
 use maud::{Markup, html};
 use serde_json::json;
 use stead_api_client::v1;
+use stead_model::acl::Permission;
 use stead_view::status::NodeStatus;
 use stead_view::{Allocation, Image, NodeStub, RemovedImages};
 
@@ -22,7 +23,12 @@ pub(super) const ROUTES: &[Route] = &[
     action!("images/pull", pull),
     action!("images/remove", remove),
     action!("images/gc", remove_unused),
+    page!("images/logins", logins),
+    action!("images/logins", save_login),
+    action!("images/logins/remove", remove_login),
 ];
+
+const LOGINS: &str = "/ui/images/logins";
 
 /// Removes the prefix of Docker Hub, which job files leave out.
 fn familiar(reference: &str) -> &str {
@@ -45,7 +51,10 @@ async fn list(cx: &Context) -> Result<Page> {
     nodes.sort_by(|a, b| {
         (a.status() != NodeStatus::Ready, &a.name).cmp(&(b.status() != NodeStatus::Ready, &b.name))
     });
-    let page = Page::new(Section::IMAGES, "Images");
+    let to_logins = html! {
+        @if cx.allows(Permission::Management) { (link_button(Icon::KEY, "Registry logins", LOGINS)) }
+    };
+    let page = Page::new(Section::IMAGES, "Images").actions(to_logins.clone());
     let requested = nodes.iter().find(|node| node.id == cx.query.get("node"));
     let Some(node) = requested.or_else(|| nodes.first()) else {
         let help = html! { p { "Each node has its own image store." } .buttons { (link_button(Icon::PLUS, "Add a node", "/ui/nodes/add")) } };
@@ -84,8 +93,9 @@ async fn list(cx: &Context) -> Result<Page> {
         span { (format::count(images.len(), "image")) " on " (cluster::node_link(&nodes, &node.id)) }
         @if unused > 0 { span { (unused) " unused" } }
     };
-    let help = html! { p { "A node pulls an image when a job needs it. Pull one now to make the first start faster." } };
-    Ok(page.subtitle(subtitle).actions(buttons(node, unused, may)).body(html! {
+    let help = html! { p { "A node pulls an image when an app needs it. Pull one now to make the first start faster." } };
+    let actions = html! { (to_logins) (buttons(node, unused, may)) };
+    Ok(page.subtitle(subtitle).actions(actions).body(html! {
         @if !images.is_empty() || nodes.len() > 1 { (toolbar) }
         @if images.is_empty() {
             (empty(Icon::IMAGES, "No images on this node", &help))
@@ -105,14 +115,14 @@ fn buttons(node: &NodeStub, unused: usize, may: bool) -> Markup {
         .field("node", &node.id)
         .destructive(
             format!("Remove {} from {name}?", format::count(unused, "unused image")),
-            "A job pulls its image again when it starts. An image that was loaded from a file must be loaded again.",
+            "An app pulls its image again when it starts. An image that was loaded from a file must be loaded again.",
         );
     let input = html! {
         input name="reference" required placeholder="postgres:17" maxlength="1000" autocomplete="off"
             autocapitalize="off" spellcheck="false";
     };
     let fields = html! {
-        (field("Image", &input, "As in a job file. The node uses its own registry credentials."))
+        (field("Image", &input, "A private image needs a registry login."))
         p.cluster-busy role="status" { "Pulling… Leaving this page cancels the pull." }
     };
     let pull = Action::new("Pull", "/ui/images/pull").field("node", &node.id);
@@ -133,7 +143,7 @@ fn row(cx: &Context, node: &NodeStub, image: &Image, allocs: &[Allocation], may:
         .field("image", &image.id)
         .destructive(
             format!("Remove {}?", title(image)),
-            format!("The image and all its tags are deleted from {}. A job that needs it must pull it again.", cluster::name(&node.name)),
+            format!("The image and all its tags are deleted from {}. An app that needs it must pull it again.", cluster::name(&node.name)),
         );
     html! {
         tr id={ "image-" (image.id) } {
@@ -181,6 +191,63 @@ async fn remove_unused(cx: &Context) -> Result<Outcome> {
 fn removed(result: &RemovedImages) -> Outcome {
     let (count, size) = (format::count(result.images.len(), "image"), format::bytes(result.bytes));
     Outcome::done(format!("Removed {count}, which freed {size}."))
+}
+
+async fn logins(cx: &Context) -> Result<Page> {
+    let all = cx.api.call(v1::registry_logins()).await?;
+    let input = |name: &str| {
+        html! { input name=(name) required autocomplete="off" autocapitalize="off" spellcheck="false"; }
+    };
+    let password =
+        html! { input type="password" name="password" required autocomplete="new-password"; };
+    let fields = html! {
+        (field("Registry", &input("registry"), "Such as ghcr.io, or docker.io for Docker Hub. This replaces its earlier login."))
+        (field("User name", &input("username"), ""))
+        (field("Password or token", &password, "It is stored encrypted, and never shown again. Read access is enough."))
+    };
+    let add = html! {
+        (open_dialog("registry-login", Icon::PLUS, "Add a login", true))
+        (dialog("registry-login", "Add a login", &fields, &Action::new("Save", LOGINS)))
+    };
+    let remove = |registry: &str| {
+        Action::new(format!("Remove {registry}"), format!("{LOGINS}/remove"))
+            .field("registry", registry)
+            .destructive(
+                format!("Remove the login for {registry}?"),
+                "Its private images can no longer be pulled or updated.",
+            )
+    };
+    let head = html! { th { "Registry" } th { "User name" } th.end { span.visually-hidden { "Actions" } } };
+    let rows = html! {
+        @for it in &all {
+            tr {
+                td.cluster-name { (it.registry) }
+                td.cluster-name { (it.username) }
+                td.end { (remove(&it.registry).icon(Icon::TRASH).icon_only().quiet().small()) }
+            }
+        }
+    };
+    let about = html! { p.muted { "With a login, every app on every node can use the private images of that registry." } };
+    Ok(Page::new(Section::IMAGES, "Registry logins").actions(add).body(html! {
+        @if all.is_empty() { (empty(Icon::KEY, "No logins yet", &about)) }
+        @else { (table("Registry logins", &head, &rows)) (about) }
+    }))
+}
+
+async fn save_login(cx: &Context) -> Result<Outcome> {
+    let login = json!({
+        "Registry": cx.form.required("registry")?,
+        "Username": cx.form.required("username")?,
+        "Password": cx.form.get("password"),
+    });
+    let call = v1::put_registry_login().body(&login);
+    let saved = cx.api.call(call).await.map_err(super::settings_form::plain)?;
+    Ok(Outcome::done(format!("Saved the login. {}", saved.warnings.concat()).trim_end()))
+}
+
+async fn remove_login(cx: &Context) -> Result<Outcome> {
+    cx.api.call(v1::remove_registry_login().with("registry", cx.form.get("registry"))).await?;
+    Ok(Outcome::done("Removed the login."))
 }
 
 #[cfg(test)]

@@ -130,7 +130,9 @@ impl RepositoryClient {
     }
 
     fn url(&self, scheme: &str, path: &str) -> Result<Url, Failure> {
-        let url = format!("{scheme}://{}/v2/{}/{path}", self.host(), self.repository);
+        // The check of a login has no repository.
+        let slash = if self.repository.is_empty() { "" } else { "/" };
+        let url = format!("{scheme}://{}/v2/{}{slash}{path}", self.host(), self.repository);
         let mut url = Url::parse(&url).map_err(|it| self.invalid_response(&it.to_string()))?;
         if let Some(mirrored) = &self.mirrored {
             // containerd's convention for a cache that mirrors several registries.
@@ -269,7 +271,7 @@ impl RepositoryClient {
                 let scope = scope.unwrap_or_else(|| format!("repository:{}:pull", self.repository));
                 realm
                     .query_pairs_mut()
-                    .append_pair("scope", &scope)
+                    .extend_pairs((!self.repository.is_empty()).then_some(("scope", scope)))
                     .extend_pairs(service.map(|service| ("service", service)));
                 bearer(&self.token(realm, auth).await?)
             }

@@ -22,9 +22,8 @@ const GENERIC_MESSAGES: [&str; 5] = [
     "requested access to the resource is denied",
 ];
 
-const RATE_LIMIT_DETAIL: &str = "too many pulls; hint: wait, or log in for a higher limit: set \
-    `auth.config` in the agent's `plugin \"docker\"` block to a Docker config.json, or pass \
-    -username to `stead image pull`";
+const RATE_LIMIT_DETAIL: &str = "too many pulls; hint: wait, or log in for a higher limit, under \
+    Images > Registry logins in the web UI";
 
 /// Failure of a registry request.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +32,7 @@ pub enum RegistryError {
     NotFound { registry: String },
     #[error(
         "registry `{registry}` refuses access: the image is private or does not exist, or the \
-         credentials are wrong"
+         credentials are wrong (see Images > Registry logins in the web UI)"
     )]
     Unauthorized { registry: String },
     #[error("registry `{registry}` is not reachable")]
@@ -287,7 +286,7 @@ mod tests {
             status_failure(registry, status, body.as_bytes(), None)
                 .error
                 .to_string()
-                .contains("`auth.config`")
+                .contains("Registry logins")
         };
         assert!(has_hint("docker.io", 429, ""));
         assert!(has_hint("mirror", 429, "You have reached your unauthenticated pull rate limit."));

@@ -17,7 +17,7 @@ use crate::reference::DEFAULT_REGISTRY;
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_OUTPUT_BYTES: u64 = 1 << 20;
 /// The address under which `docker login` stores the credentials for Docker Hub.
-const DOCKER_HUB_ADDRESS: &str = "https://index.docker.io/v1/";
+pub(super) const DOCKER_HUB_ADDRESS: &str = "https://index.docker.io/v1/";
 /// Prefixes of the environment variables that are meant for this process alone.
 const PRIVATE_VARIABLES: [&str; 3] = ["STEAD_", "NOMAD_", "NOTIFY_SOCKET"];
 

@@ -26,6 +26,7 @@ mod download;
 mod error;
 mod helper;
 mod hosts;
+mod logins;
 mod retry;
 mod tags;
 mod transport;
@@ -35,6 +36,7 @@ pub(crate) use download::RemoteImage;
 pub use error::RegistryError;
 pub use helper::{HelperError, helper_login};
 pub use hosts::{Mirror, MirrorError};
+pub use logins::ClusterLogin;
 pub use tags::{TagFilter, TagList};
 
 /// Registry connection settings. The default is HTTPS with the host's CA certificates and no
@@ -65,12 +67,18 @@ pub(crate) struct Registries {
     docker_config: Option<PathBuf>,
     pub(crate) sources: RegistrySources,
     transport: Arc<Transport>,
+    logins: OnceLock<logins::Source>,
 }
 
 impl Registries {
     pub(crate) fn new(config: &RegistryConfig, sources: RegistrySources) -> Self {
         let transport = Arc::new(Transport::new(config));
-        Self { docker_config: config.docker_config.clone(), sources, transport }
+        Self {
+            docker_config: config.docker_config.clone(),
+            sources,
+            transport,
+            logins: OnceLock::new(),
+        }
     }
 
     /// Creates the handle for pulling an image. Sends no request.
@@ -108,7 +116,7 @@ impl Registries {
         progress: &Progress,
     ) -> Result<RepositoryClient, RegistryError> {
         let login = match auth {
-            Auth::Configured => self.configured_login(registry)?,
+            Auth::Configured => self.configured_login(registry).await?,
             auth => Login::Stored(auth.clone()),
         };
         let (auth, helper_error) = match login {
@@ -139,7 +147,11 @@ impl Registries {
         })
     }
 
-    fn configured_login(&self, registry: &str) -> Result<Login, RegistryError> {
+    async fn configured_login(&self, registry: &str) -> Result<Login, RegistryError> {
+        let shared = self.cluster_logins().await;
+        if let Some(login) = shared.iter().find(|it| it.registry.eq_ignore_ascii_case(registry)) {
+            return Ok(Login::Stored(login.auth()));
+        }
         let mut login = Login::Stored(Auth::Anonymous);
         if let Some(path) = &self.docker_config {
             let text = stead_sys::text_file::read(path)
