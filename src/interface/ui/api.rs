@@ -178,7 +178,7 @@ pub(crate) async fn bytes(response: Response<Body>) -> Result<Bytes> {
     body.map_err(|error| unexpected(&error))
 }
 
-async fn json(response: Response<Body>) -> Result<Value> {
+pub(crate) async fn json(response: Response<Body>) -> Result<Value> {
     let body = bytes(response).await?;
     if body.trim_ascii().is_empty() {
         return Ok(Value::Null);

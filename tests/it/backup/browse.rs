@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::io::Read as _;
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -97,6 +98,50 @@ fn a_stopped_volume_is_read_on_its_node_and_in_a_backup() {
     large.set_len(1 << 30).unwrap();
     assert_aborted(server, &query, || cluster.client.kill());
     assert_eq!(download(server, &format!("{saved}&path=file")).unwrap(), b"first");
+}
+
+#[test]
+fn an_upload_is_atomic_stays_in_its_volume_and_keeps_the_replaced_file() {
+    let Some(lan) = Lan::new(STEAD) else { return };
+    let cluster = two_nodes(&lan);
+    let (server, data) = (&cluster.server, volume(&cluster.server, "far"));
+    let url = |query: &str| format!("/v1/data/upload?{FAR}&path={query}");
+    let send =
+        |query: &str, body: &str| server.ok(&["operator", "api", "-X", "PUT", &url(query), body]);
+    let rejects = |query: &str, cause: &str| {
+        let output = server.cli(&["operator", "api", "-X", "PUT", &url(query), "x"]);
+        assert!(!output.status.success() && format!("{output:?}").contains(cause), "{output:?}");
+    };
+    let read = |name: &str| {
+        let meta = data.join(name).metadata().unwrap();
+        let content = fs::read_to_string(data.join(name)).unwrap();
+        format!("{content} {}:{} {:o}", meta.uid(), meta.gid(), meta.mode() & 0o7777)
+    };
+    fs::create_dir(data.join("dir")).unwrap();
+    for (name, owner, mode) in [("dir", 70, 0o750), ("file", 80, 0o4700)] {
+        chown(data.join(name), Some(owner), Some(owner)).unwrap();
+        fs::set_permissions(data.join(name), fs::Permissions::from_mode(mode)).unwrap();
+    }
+    send("dir/new&id=a&size=6&more=true", "one");
+    assert_eq!(fs::read_dir(data.join("dir")).unwrap().count(), 0);
+    rejects("dir/new&id=a&size=6&offset=5", "interrupted");
+    send("dir/new&id=a&size=6&offset=3", "two");
+    assert_eq!(read("dir/new"), "onetwo 70:70 640");
+
+    std::os::unix::fs::symlink(server.dir(), data.join("link")).unwrap();
+    rejects("link/outside", "not a directory");
+    rejects("link&replace=true", "symlink");
+    rejects("dir&replace=true", "folder");
+    rejects("../outside", "invalid path");
+    rejects("short&size=2", "add up");
+    rejects("huge&size=5000000000&more=true", "4 GiB");
+    rejects("file", "exists");
+
+    send("file&replace=true", "second");
+    assert_eq!(read("file"), "second 80:80 700");
+    let trash = server.api("/v1/trash");
+    server.ok(&["trash", "restore", "-yes", text(&trash["Entries"][0]["ID"])]);
+    assert_eq!([read("file"), read("dir/new")], ["first 80:80 4700", "onetwo 70:70 640"]);
 }
 
 /// Flips one bit in the middle of a pack. `rank` 0 is the largest.

@@ -54,6 +54,7 @@ pub struct Backups {
     backup_readers: transfer::Slots<3>,
     /// Requests for the current files of this node's volumes.
     file_readers: transfer::Slots<8>,
+    uploads: node::receive::Unfinished,
     volumes: node::Volumes,
 }
 
@@ -101,6 +102,7 @@ impl Backups {
             reading: Mutex::default(),
             backup_readers: transfer::Slots::default(),
             file_readers: transfer::Slots::default(),
+            uploads: node::receive::Unfinished::default(),
             volumes: node::Volumes::default(),
         }
     }

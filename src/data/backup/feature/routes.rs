@@ -7,7 +7,7 @@ use stead_alert::{Alert, Event};
 use stead_feature::{Route, decode, decode_or_default, fail, respond, routes};
 use stead_http::feature_api::FeatureResponse;
 use stead_http::node_api::NodeApiResult;
-use stead_model::acl::Capability::{ReadFs, ReadJob};
+use stead_model::acl::Capability::{ReadFs, ReadJob, SubmitJob};
 use stead_model::acl::Level::{Read, Write};
 use stead_sys::error::ErrorKind;
 use stead_view::{BackupCheckRequest, BackupKey, BackupOperation, BackupPrune};
@@ -81,8 +81,10 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
     Get "data/backups", Namespace(&[ReadFs]), Leader => respond(&data::copies(cx, &r).await?);
     Get "data/files", Namespace(&[ReadFs]), Leader => respond(&data::list(cx, &r).await?);
     Get "data/download", Namespace(&[ReadFs]), Leader => data::download(cx, &r).await;
+    Put "data/upload", Namespace(&[SubmitJob]), Leader => respond(&data::upload(cx, &r).await?);
     Put "client/backup/*", Management, Node => match r.id() {
         node::files::ROUTE => node::files::serve(cx, r.body).await,
+        node::receive::ROUTE => respond(&node::receive::serve(cx, r.body).await?),
         _ => node::serve(cx, r),
     };
     Get "trash", Operator(Read), Leader => respond(&trash::overview(cx, &cx.store()?).await);

@@ -17,7 +17,9 @@ use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::acl::rules::HostVolumeCapability::{MountReadonly, MountReadwrite};
 use stead_model::acl::{Capability, Permission};
 use stead_model::host_volume::named_key;
+use stead_model::project::GIT_FILES_SUFFIX;
 use stead_model::{JobKey, Node};
+use stead_operation::{Lease, LeasedVolume};
 use stead_project::{Record, volumes_of};
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
@@ -28,6 +30,7 @@ use super::repository;
 use crate::Session;
 use crate::catalog::Catalog;
 use crate::feature::node::files::{self, Query};
+use crate::feature::node::receive::{self, Part};
 use crate::feature::{Backups, transfer};
 use crate::manifest::{Item, JobRef, Kind, Manifest, Status};
 use crate::placement::find_node;
@@ -293,4 +296,53 @@ pub(crate) async fn download(
         Ok(exported?)
     });
     transfer::respond(cx, reader, export).await
+}
+
+/// Fails unless a reader of the item may also write it now.
+fn check_writer(request: &FeatureRequest<'_>, store: &Store, item: &Item) -> NodeApiResult<()> {
+    let is_named = item.volume_key == named_key(&item.namespace, &item.name);
+    if !is_named && !request.allows(Permission::Management) {
+        return Err(fail(ErrorKind::Denied, "an upload to a host volume needs the role Admin"));
+    }
+    let mut wanted = Lease::default();
+    for job in &item.jobs {
+        // A job that only reads the volume may still run its files.
+        request.require_control(&job.namespace, [Resource::Job(job.id.clone())])?;
+        wanted.jobs.insert(JobKey::new(job.namespace.as_str(), job.id.as_str()));
+    }
+    if is_named && item.name.ends_with(GIT_FILES_SUFFIX) {
+        return Err(Error::conflict("these files come from git").hint("push a commit").into());
+    }
+    for name in [item.name.clone(), item.host_path.clone()] {
+        wanted.volumes.insert(LeasedVolume { namespace: item.namespace.clone(), name });
+    }
+    let holder = Lease::all(&store.0.state()).into_iter().find(|it| it.overlap(&wanted).is_some());
+    holder.map_or(Ok(()), |lease| {
+        let text = format!("the volume is locked by {}", lease.holder());
+        Err(Error::conflict(text).hint("retry when it has finished").into())
+    })
+}
+
+/// Passes a file, or one part of it, to the volume's node.
+pub(crate) async fn upload(
+    cx: &Backups,
+    request: &FeatureRequest<'_>,
+) -> NodeApiResult<serde_json::Value> {
+    let store = &cx.store()?;
+    let (node, item) = open_live(cx, store, request).await?;
+    check_writer(request, store, &item)?;
+    let number = |name: &str, default: u64| match request.param(name) {
+        "" => Ok(default),
+        text => text.parse().map_err(|_| fail(ErrorKind::Invalid, format!("invalid {name}"))),
+    };
+    let part = Part {
+        item,
+        path: request.param("path").to_owned(),
+        id: request.param("id").to_owned(),
+        offset: number("offset", 0)?,
+        size: number("size", request.body.len() as u64)?,
+        is_last: request.param("more") != "true",
+        replaces: request.param("replace") == "true",
+    };
+    receive::call(cx, &node, part, request.body).await
 }

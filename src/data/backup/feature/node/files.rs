@@ -68,9 +68,7 @@ pub(crate) async fn call(cx: &Backups, node: &Arc<Node>, query: Query) -> NodeAp
 pub(crate) async fn serve(cx: &Backups, body: &[u8]) -> NodeApiResult<FeatureResponse> {
     let (query, uses): (Query, Vec<Use>) = decode(body)?;
     let slot = cx.file_readers.take().await?;
-    let local = Local::new(cx, watch::channel(Progress::default()).0).await?;
-    let local = Local { finds_nested: false, ..local };
-    let survey = Box::pin(survey::survey(&local, uses)).await?;
+    let (local, survey) = inspect(cx, uses).await?;
     match query {
         Query::Items => respond(&survey.items(&local)),
         Query::Measure(job, keys) => {
@@ -98,6 +96,13 @@ pub(crate) async fn serve(cx: &Backups, body: &[u8]) -> NodeApiResult<FeatureRes
     }
 }
 
+pub(super) async fn inspect(cx: &Backups, uses: Vec<Use>) -> NodeApiResult<(Local<'_>, Survey)> {
+    let local = Local::new(cx, watch::channel(Progress::default()).0).await?;
+    let local = Local { finds_nested: false, ..local };
+    let survey = Box::pin(survey::survey(&local, uses)).await?;
+    Ok((local, survey))
+}
+
 fn pipe() -> io::Result<(tokio::net::UnixStream, UnixStream)> {
     let (reader, writer) = UnixStream::pair()?;
     reader.set_nonblocking(true)?;
@@ -117,7 +122,7 @@ async fn measure(survey: &Survey, items: Vec<Item>) -> Vec<(Item, Option<DataSiz
 }
 
 /// Looks up `path` in a volume that is local data, whether or not its job excludes it from backups.
-async fn open(survey: &Survey, item: &Item, path: &str) -> NodeApiResult<Entry> {
+pub(super) async fn open(survey: &Survey, item: &Item, path: &str) -> NodeApiResult<Entry> {
     let path = parse_path(path).map_err(|text| fail(ErrorKind::Invalid, text))?;
     let volume = survey
         .volumes

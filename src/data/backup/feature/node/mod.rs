@@ -29,6 +29,7 @@ mod leftovers;
 mod load;
 mod patch;
 mod protocol;
+pub(super) mod receive;
 mod remote;
 mod snapshots;
 mod space;

@@ -6,6 +6,7 @@ import { toast, toastAfterNavigation } from "./toast.js";
 import { syncWidgets } from "./widgets.js";
 
 const FILTER_DELAY_MS = 120;
+const UPLOAD_PART_BYTES = 1024 * 1024;
 
 /** @typedef {Partial<Record<"message" | "location" | "html" | "originKey" | "error" | "hint", string | null>>} Outcome */
 
@@ -110,6 +111,38 @@ export async function post(url, body) {
   }
 }
 
+/**
+ * Posts a form once for each part of a file. Closing its dialog cancels the upload.
+ * @param {HTMLFormElement} form
+ * @param {string} url
+ * @param {URLSearchParams} fields
+ * @param {File} file
+ * @returns {Promise<Outcome>}
+ */
+async function upload(form, url, fields, file) {
+  const progress = find(form, "[data-progress]", HTMLElement);
+  const id = crypto.getRandomValues(new Uint32Array(4)).join("-");
+  unsaved.add(form);
+  try {
+    for (let offset = 0; form.closest("dialog[open]"); offset += UPLOAD_PART_BYTES) {
+      progress.textContent = `Uploading… ${Math.floor((100 * offset) / (file.size || 1))} %`;
+      const end = offset + UPLOAD_PART_BYTES;
+      const raw = new Uint8Array(await file.slice(offset, end).arrayBuffer());
+      const bytes = btoa(Array.from(raw, (byte) => String.fromCharCode(byte)).join(""));
+      const part = { id, offset, bytes, name: file.name, size: file.size, more: end < file.size };
+      for (const [name, value] of Object.entries(part)) fields.set(name, String(value));
+      const outcome = await post(url, fields);
+      if (outcome.error || !part.more) return outcome;
+    }
+    return { message: "Cancelled the upload." };
+  } catch {
+    return { error: "The browser cannot read the file.", hint: "Choose it again." };
+  } finally {
+    progress.textContent = "";
+    unsaved.delete(form);
+  }
+}
+
 /** @returns {Promise<boolean>} Whether the token has changed. */
 async function renewCsrfToken() {
   const page = parse(await (await fetch("/ui/login")).text());
@@ -132,7 +165,9 @@ async function submit(form, button) {
   const targetId = form.getAttribute("data-target") ?? "";
   if (button?.dataset.confirm && !(await confirm(button))) return;
   form.ariaBusy = "true";
-  const outcome = await post(url, fields);
+  const input = form.querySelector("[data-upload]");
+  const file = input instanceof HTMLInputElement ? input.files?.[0] : undefined;
+  const outcome = await (file ? upload(form, url, fields, file) : post(url, fields));
   const errors = form.querySelector(".form-error");
   errors?.replaceChildren();
   if (outcome.location) {

@@ -3,20 +3,26 @@
 
 use axum::http::request::Parts;
 use axum::response::Response;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use maud::{Markup, html};
 use percent_encoding::percent_decode_str;
 use stead_api_client::v1;
-use stead_model::Timestamp;
+
 use stead_model::acl::Permission;
 use stead_sys::text::escape_controls;
 use stead_view::{DataCopies, DataCopy, DataFile, DataListing};
 
 use super::label;
 use crate::context::Context;
-use crate::error::Result;
-use crate::html::{Icon, Tone, badge, empty, format, link_button, notice, table};
+use crate::error::{Result, UiError};
+use crate::html::{
+    Action, Icon, Tone, badge, dialog, empty, field, format, link_button, notice, open_dialog,
+    table,
+};
 use crate::pages::backups::{self, nanos, paragraphs};
 use crate::pages::{cluster, settings_form};
+use crate::response::Outcome;
 use crate::{link, response};
 
 /// Returns the query that names the volume and the backup of this page, and `path`.
@@ -90,6 +96,7 @@ pub(super) async fn browser(cx: &Context) -> Result<Markup> {
                 @if !is_choosing {
                     (link_button(Icon::CLOCK, "Choose a backup", &link::with_query(&current, &[("versions", "1")])))
                     @if let Ok(it) = &listing {
+                        @if it.own.kind == "dir" && it.copy.is_none() { (upload_button(cx)) }
                         a.button href=(download_url(cx, path, &it.own)) download {
                             (Icon::DOWNLOAD) @if it.own.kind == "dir" { "Download as tar" } @else { "Download" }
                         }
@@ -172,7 +179,7 @@ pub(super) async fn copies(cx: Context, _: Parts) -> Result<Response> {
             tr {
                 td {
                     a.row-link href=(in_backup(link::local(cx.query.get("page")), copy)) {
-                        (Timestamp(nanos(copy.time)).rfc3339().replace('T', " ").replace('Z', " UTC"))
+                        (format::time(nanos(copy.time)))
                     }
                     @if !copy.fault.is_empty() { " " (badge(Tone::Warning, "Not a good copy")) }
                     small { (format::ago(nanos(copy.time), cx.now)) }
@@ -201,4 +208,37 @@ pub(super) async fn download(cx: Context, _: Parts) -> Result<Response> {
         &format!("{name}{}", if cx.query.flag("tar") { ".tar" } else { "" }),
         body,
     ))
+}
+
+fn upload_button(cx: &Context) -> Markup {
+    let url = link::with_query("/ui/volumes/files/upload", &location(cx, cx.query.get("path")));
+    let fields = html! {
+        (field("File", &html! { input type="file" required data-upload; }, "Up to 4 GiB. The app may need a restart to use it."))
+        label.check {
+            input type="checkbox" name="replace" value="true";
+            "Replace a file of the same name, and keep the old one in the trash"
+        }
+        p.muted role="status" data-progress data-keep {}
+    };
+    let action = Action::new("Upload", url).field("page", cx.url_with(&[("after", "")]));
+    html! {
+        (open_dialog("upload", Icon::PLUS, "Upload a file", true))
+        (dialog("upload", "Upload a file", &fields, &action))
+    }
+}
+
+/// Passes on one part of a file, which `forms.js` has split.
+pub(super) async fn upload(cx: &Context) -> Result<Outcome> {
+    let name = cx.form.get("name").replace('%', "%25");
+    let bytes = STANDARD.decode(cx.form.get("bytes"));
+    let bytes = bytes.map_err(|_| UiError::invalid("The file did not arrive intact."))?;
+    let path = format!("{}/{name}", cx.query.get("path"));
+    let part = ["id", "offset", "size", "more", "replace"].map(|it| (it, cx.form.get(it)));
+    let call = v1::upload_data().given(&location(cx, &path)).given(&part);
+    let request = cx.api.request(call.method.clone(), &call.target(), bytes.into())?;
+    let response = cx.api.send(request).await.map_err(settings_form::plain)?;
+    let uploaded: v1::Uploaded = crate::api::decode(crate::api::json(response).await?)?;
+    let old = if uploaded.replaced { " The old file is in the trash." } else { "" };
+    let done = Outcome::done(format!("Uploaded {}.{old}", display(&name)));
+    Ok(done.then_go(link::local(cx.form.get("page"))))
 }

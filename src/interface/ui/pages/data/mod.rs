@@ -20,7 +20,7 @@ use crate::html::{
     Action, Icon, Page, Section, Tone, badge, card_with, empty, format, link_button, notice, table,
 };
 use crate::link;
-use crate::route::{Route, page, raw};
+use crate::route::{Route, action, page, raw};
 
 pub(super) const ROUTES: &[Route] = &[
     page!("projects/*/data", tab),
@@ -28,6 +28,7 @@ pub(super) const ROUTES: &[Route] = &[
     page!("volumes/files", volume_files),
     raw!("volumes/files/backups", files::copies),
     raw!("volumes/files/download", files::download),
+    action!("volumes/files/upload", files::upload),
 ];
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
