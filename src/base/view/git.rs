@@ -35,6 +35,10 @@ pub struct ExtendedChange {
     pub change: Change,
     /// Replaces the generated secret, because GitLab generates its signing token itself.
     pub webhook_secret: Option<Secret>,
+    /// The HTTP port of an app that has only a Dockerfile. Zero selects its `EXPOSE`.
+    pub port: Option<u16>,
+    /// The directories that such an app keeps, besides its `VOLUME` paths.
+    pub volumes: Option<Vec<String>>,
 }
 
 /// A repository with its deployments.

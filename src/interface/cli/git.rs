@@ -29,7 +29,7 @@ pub(super) enum Command {
         /// Clone URL
         #[arg(value_name = "url")]
         url: String,
-        /// Name of the repository and its project [default: the end of the URL]
+        /// Name of the repository and its app [default: the end of the URL]
         #[arg(long)]
         name: Option<String>,
         #[command(flatten)]
@@ -64,7 +64,7 @@ pub(super) enum Command {
     },
     /// Stop deploying new commits
     Pause(Target),
-    /// Stop following a repository, and keep its project, jobs and data
+    /// Stop following a repository, and keep its app, jobs and data
     Remove(Target),
     /// Deploy new commits again, with your permissions
     Resume(Target),
@@ -102,7 +102,7 @@ pub(super) struct Settings {
     /// Branch to follow [default: the repository's default]
     #[arg(long)]
     branch: Option<String>,
-    /// Compose file, or directory with a Compose file or job files [default: the top]
+    /// Compose file or Dockerfile, or directory with one or with job files [default: the top]
     #[arg(long)]
     path: Option<String>,
     /// Time between checks; 0 leaves only the webhook [default: 60]
@@ -114,12 +114,18 @@ pub(super) struct Settings {
     /// File with the secret or signing token of the webhook [default: a generated secret]
     #[arg(long, value_name = "FILE")]
     webhook_secret_file: Option<PathBuf>,
-    /// File with the values of a new project
+    /// File with the values of a new app
     #[arg(long, value_name = "FILE")]
     env_file: Option<PathBuf>,
-    /// Domain of a new project; repeatable
+    /// Domain of a new app; repeatable
     #[arg(long, value_name = "[SERVICE[:PORT]=]HOST")]
     domain: Vec<String>,
+    /// HTTP port of an app that has only a Dockerfile [default: its `EXPOSE`]
+    #[arg(long)]
+    port: Option<u16>,
+    /// Directory that such an app keeps, besides its `VOLUME`s; repeatable, replaces the list
+    #[arg(long, value_name = "PATH")]
+    volume: Vec<String>,
     /// Return without waiting for the deployment
     #[arg(long)]
     detach: bool,
@@ -196,6 +202,8 @@ async fn save(client: &Client, target: &Target, change: Change, settings: Settin
     };
     let mut body = ExtendedChange::default();
     body.webhook_secret = settings.webhook_secret_file.map(read).transpose()?;
+    body.port = settings.port;
+    body.volumes = Some(settings.volume).filter(|all| !all.is_empty());
     body.change = Change {
         branch: settings.branch,
         path: settings.path,
@@ -211,6 +219,14 @@ async fn save(client: &Client, target: &Target, change: Change, settings: Settin
     if body.webhook_secret.as_ref().is_some_and(|it| !saved.webhook_secret.is(it.reveal().trim())) {
         let text = "The server saved the repository without the webhook secret";
         return Err(Failure::new(text).hint("upgrade the servers"));
+    }
+    if body.volumes.iter().flatten().any(|it| !it.trim().is_empty()) || body.port > Some(0) {
+        let kept: v1::DockerfileSettings =
+            client.call(target.at(v1::repository).read_as(), READ).await?;
+        if kept.port == 0 && kept.volumes.is_empty() {
+            let text = "The server saved the repository without the port and the volumes";
+            return Err(Failure::new(text).hint("upgrade the servers"));
+        }
     }
     output::line(format!("{} {}", if change.is_new { "Added" } else { "Saved" }, saved.name));
     for warning in &saved.warnings {

@@ -9,6 +9,7 @@
 //! - [`feature`] has the routes, the leader's work and the node's work.
 
 pub mod address;
+mod dockerfile;
 pub mod feature;
 pub mod fetch;
 mod files;

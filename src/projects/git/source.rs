@@ -9,6 +9,7 @@ use stead_compose::{Diagnostic, Files, LoadOptions, Loaded, MAX_FILE_BYTES};
 use stead_jobspec::{Entry, Host, Inputs, LocalHost, MAX_SOURCE, ReadError};
 use stead_sys::text::has_extension;
 
+use crate::dockerfile;
 use crate::fetch::Checkout;
 
 const MAX_JOBS: usize = 100;
@@ -16,16 +17,31 @@ const MAX_JOBS: usize = 100;
 /// The files that a repository deploys, by their path from its top.
 pub(crate) enum Source {
     Compose(PathBuf),
+    /// A build context, and the path of the Dockerfile from there.
+    Dockerfile {
+        context: PathBuf,
+        file: PathBuf,
+    },
     Jobs(Vec<PathBuf>),
 }
 
-/// Returns the files at `path`. A directory with a Compose file is a project.
+/// Returns the files at `path`. A directory with a Compose file is a project. A Dockerfile counts
+/// only without job files. If `path` names the Dockerfile itself, its context is the top.
 pub(crate) fn find(checkout: &Checkout, path: &str) -> Result<Source, String> {
     let found =
         checkout.resolve(path)?.ok_or_else(|| format!("the commit has no path `{path}`"))?;
     let path = PathBuf::from(path);
     if found.is_file() {
         let is_job = has_extension(&path, &["hcl", "nomad"]);
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let is_dockerfile =
+            |part: &str| dockerfile::NAMES.iter().any(|it| it.eq_ignore_ascii_case(part));
+        if !is_job
+            && !has_extension(&path, &["yaml", "yml", "json"])
+            && name.split('.').any(is_dockerfile)
+        {
+            return Ok(Source::Dockerfile { context: PathBuf::new(), file: path });
+        }
         return Ok(if is_job { Source::Jobs(vec![path]) } else { Source::Compose(path) });
     }
     if stead_compose::STANDARD_FILES.iter().any(|name| found.join(name).is_file()) {
@@ -43,9 +59,14 @@ pub(crate) fn find(checkout: &Checkout, path: &str) -> Result<Source, String> {
     let all = LocalHost.walk(&found.to_string_lossy())?;
     let jobs: Vec<PathBuf> = all.iter().map(|name| path.join(name)).filter(is_job).collect();
     match jobs.len() {
-        0 => Err("found neither a Compose file nor a job file; hint: add `compose.yaml`, or set \
-                  the path of the file in the repository"
-            .to_owned()),
+        0 => match dockerfile::NAMES.into_iter().find(|name| found.join(name).is_file()) {
+            Some(name) => Ok(Source::Dockerfile { context: path, file: name.into() }),
+            None => {
+                Err("found no Compose file, Dockerfile or job file; hint: add one, or set its \
+                         path in the repository's settings"
+                    .to_owned())
+            }
+        },
         1..=MAX_JOBS => Ok(Source::Jobs(jobs)),
         _ => Err(format!("found more than {MAX_JOBS} job files; hint: add each folder separately")),
     }
@@ -55,6 +76,8 @@ pub(crate) fn find(checkout: &Checkout, path: &str) -> Result<Source, String> {
 struct Recorder<'a> {
     checkout: &'a Checkout,
     env_file: PathBuf,
+    /// The text of [`dockerfile::COMPOSE_FILE`], which stays out of the build context.
+    generated: Option<&'a str>,
     read: RefCell<BTreeMap<String, String>>,
 }
 
@@ -62,7 +85,10 @@ impl Files for Recorder<'_> {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
         let inside = path.strip_prefix(&self.checkout.root);
         let inside = inside.map_err(|_| "the path leads out of the repository".to_owned())?;
-        let bytes = self.checkout.read(inside, MAX_FILE_BYTES)?;
+        let bytes = match self.generated.filter(|_| path.ends_with(dockerfile::COMPOSE_FILE)) {
+            Some(text) => Some(text.as_bytes().to_vec()),
+            None => self.checkout.read(inside, MAX_FILE_BYTES)?,
+        };
         if let Some(text) = bytes.clone().and_then(|bytes| String::from_utf8(bytes).ok()) {
             self.read.borrow_mut().insert(inside.to_string_lossy().into_owned(), text);
         }
@@ -75,13 +101,19 @@ impl Files for Recorder<'_> {
 pub(crate) fn project(
     checkout: &Checkout,
     path: &Path,
+    generated: Option<&str>,
     name: &str,
     mut values: BTreeMap<String, String>,
 ) -> Result<(Loaded, BTreeMap<String, String>), String> {
     let path = checkout.root.join(path);
-    let parent = path.parent().filter(|_| path.is_file());
+    let parent = path.parent().filter(|_| generated.is_some() || path.is_file());
     let directory = parent.unwrap_or(&path).to_owned();
-    let files = Recorder { checkout, env_file: directory.join(".env"), read: RefCell::default() };
+    let files = Recorder {
+        checkout,
+        env_file: directory.join(".env"),
+        generated,
+        read: RefCell::default(),
+    };
     // Only the repository selects its files.
     values.retain(|name, _| !name.starts_with("COMPOSE_") || name == "COMPOSE_PROFILES");
     values.insert("PWD".to_owned(), ".".to_owned());

@@ -136,6 +136,13 @@ fn an_upload_is_atomic_stays_in_its_volume_and_keeps_the_replaced_file() {
     rejects("short&size=2", "add up");
     rejects("huge&size=5000000000&more=true", "4 GiB");
     rejects("file", "exists");
+    send("file&replace=true&size=2&more=true", "x");
+    let writer = fs::File::options().append(true).open(data.join("file")).unwrap();
+    rejects("file&replace=true&size=2&offset=1", "stop the app");
+    drop(writer);
+    fs::write(data.join("dir/new-wal"), "pages").unwrap();
+    rejects("dir/new&replace=true", "SQLite");
+    assert_eq!(server.api("/v1/trash")["Entries"], json!([]));
 
     send("file&replace=true", "second");
     assert_eq!(read("file"), "second 80:80 700");

@@ -68,6 +68,16 @@ fn each_commit_is_built_as_an_image_of_its_own() {
 }
 
 #[test]
+fn a_dockerfile_alone_becomes_an_app_and_builds_with_a_registry_login() {
+    if ["runc", "docker-registry", "htpasswd", "skopeo"]
+        .into_iter()
+        .all(stead_testkit::require_program)
+    {
+        run("dockerfile", &["buildkitd"]);
+    }
+}
+
+#[test]
 fn a_site_with_a_writable_mount_deploys_over_http() {
     run("writable", &[]);
 }

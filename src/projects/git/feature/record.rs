@@ -29,6 +29,7 @@ pub(super) struct Record {
     pub name: String,
     pub remote: Remote,
     pub path: String,
+    pub dockerfile: crate::dockerfile::Settings,
     pub poll_seconds: u64,
     pub public_key: String,
     pub webhook_secret: Secret,

@@ -70,7 +70,15 @@ fn list(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<FeatureResponse
 }
 
 fn show(git: &Git, request: FeatureRequest<'_>, record: Record) -> NodeApiResult<FeatureResponse> {
-    respond(&describe(git, request, record, &projects(git)?)?)
+    #[derive(serde::Serialize)]
+    struct Shown {
+        #[serde(flatten)]
+        dockerfile: crate::dockerfile::Settings,
+        #[serde(flatten)]
+        repository: Repository,
+    }
+    let dockerfile = record.dockerfile.clone();
+    respond(&Shown { dockerfile, repository: describe(git, request, record, &projects(git)?)? })
 }
 
 fn describe(

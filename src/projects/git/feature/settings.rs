@@ -30,7 +30,8 @@ const DEFAULT_POLL_SECONDS: u64 = 60;
 
 pub(super) async fn put(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<Record> {
     let store = git.store()?;
-    let ExtendedChange { change, webhook_secret, .. } = decode(request.body)?;
+    let extended: ExtendedChange = decode(request.body)?;
+    let ExtendedChange { change, webhook_secret, .. } = &extended;
     let _changing = git.changing.lock().await;
     let mut record = if change.is_new { new(git, request)? } else { find(git, request)? };
     let caller = authorize(git, request, &mut record)?;
@@ -39,7 +40,8 @@ pub(super) async fn put(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult
     if existing.is_some() && (change.values.is_some() || change.domains.is_some()) {
         return Err(invalid("the project exists; hint: change its values and domains there"));
     }
-    apply(&mut record, &change).map_err(invalid)?;
+    apply(&mut record, change).map_err(invalid)?;
+    record.dockerfile.apply(&extended).map_err(invalid)?;
     if let Some(secret) = webhook_secret {
         record.webhook_secret = crate::webhook::parse_secret(secret.reveal()).map_err(invalid)?;
     }

@@ -99,6 +99,9 @@ pub(crate) async fn serve(cx: &Backups, body: &[u8]) -> NodeApiResult<Value> {
         if old.is_some() && !part.replaces {
             return Err(io::Error::other("the file exists; hint: choose to replace it"));
         }
+        if part.offset == 0 {
+            place.check(local.client, old.as_ref())?;
+        }
         let Some(file) = append(cx, &part, &place, bytes)? else { return Ok(false) };
         let record =
             trash::describe(&survey, &journal::Entry { path, ..journal::Entry::default() });
@@ -164,6 +167,37 @@ impl Place {
         }
     }
 
+    /// Fails if an operation or a task is using the place, or has changed the `old` file.
+    fn check(&self, client: &ClientEndpoint, old: Option<&Entry>) -> io::Result<()> {
+        // An operation may have got its lease after the leader's check.
+        if client.holds_on(std::slice::from_ref(&self.path)).iter().any(|it| it != HOLD_ID) {
+            return Err(io::Error::other("the volume is being restored, updated or moved"));
+        }
+        let Some(old) = old else { return Ok(()) };
+        let is_same = |it: Entry| (it.id(), it.changed()) == (old.id(), old.changed());
+        if self.has_writer(old)? || !self.current()?.is_some_and(is_same) {
+            return Err(io::Error::other("the app is writing it; hint: stop the app first"));
+        }
+        let log = format!("{}-wal", self.name.display());
+        if matches!(self.dir.find(&log), Ok(Found::Entry(it)) if it.meta.len() > 0) {
+            let hint = "replace that with an empty file first";
+            return Err(io::Error::other(format!("SQLite would apply {log} to it; hint: {hint}")));
+        }
+        Ok(())
+    }
+
+    /// Returns whether a process has the file open for writing. Its later writes would be lost.
+    fn has_writer(&self, old: &Entry) -> io::Result<bool> {
+        let tables =
+            fs::read_dir("/proc")?.flatten().flat_map(|it| it.path().join("fd").read_dir());
+        Ok(tables.flatten().flatten().map(|it| it.path()).any(|link| {
+            // The name comes first, because `stat` can hang on another file system.
+            link.read_link().is_ok_and(|it| it.ends_with(&self.name))
+                && link.symlink_metadata().is_ok_and(|it| it.mode() & 0o200 != 0)
+                && link.metadata().is_ok_and(|it| (it.dev(), it.ino()) == old.id())
+        }))
+    }
+
     /// Names `file`, with the owner and the mode of the `old` one, or else those of the directory.
     fn commit(
         &self,
@@ -181,22 +215,15 @@ impl Place {
         if let Some(old) = old {
             let entry = &mut record.entry;
             (entry.operation, entry.cause, entry.is_file) = (id.clone(), "upload".into(), true);
-            client.trash().put_with(&record, None, |data| copy(old, data))?;
-        }
-        // An operation may have got its lease after the leader's check.
-        if client.holds_on(std::slice::from_ref(&self.path)).iter().any(|it| it != HOLD_ID) {
-            return Err(io::Error::other("the volume is being restored, updated or moved"));
-        }
-        let version = |it: &Entry| (it.id(), it.changed());
-        if self.current()?.as_ref().map(version) != old.map(version) {
-            return Err(io::Error::other("the app is writing it; hint: stop the app first"));
-        }
-        if old.is_some() {
+            client.trash().put_with(&record, None, |data| {
+                copy(old, data, || self.check(client, Some(old)))
+            })?;
             let temporary = OsString::from(format!(".{id}"));
             self.dir.link(&temporary, &new)?;
             fs::rename(dir.join(&temporary), dir.join(&self.name))
                 .inspect_err(|_| drop(self.dir.remove(&temporary)))?;
         } else {
+            self.check(client, None)?;
             self.dir.link(&self.name, &new)?;
         }
         File::open(dir)?.sync_all()
@@ -204,13 +231,14 @@ impl Place {
 }
 
 /// Creates the data of a trash entry. Reads through the descriptor, which a task cannot redirect.
-fn copy(from: &Entry, to: &Path) -> io::Result<()> {
+fn copy(from: &Entry, to: &Path, verify: impl Fn() -> io::Result<()>) -> io::Result<()> {
     let (dir, partial) = (to.parent().unwrap_or(to), to.with_extension("partial"));
     check_space(dir, from.allocated())?;
     let (file, policy) = (File::create_new(&partial)?, XattrPolicy::BestEffort);
     contents::copy(&from.read()?, &file, from.meta.len(), &mut |_| Ok(()))?;
     Attributes::of(from, policy)?.apply(&Entry::root(&partial)?, policy)?;
     file.sync_all()?;
+    verify()?;
     fs::rename(partial, to)?;
     File::open(dir)?.sync_all()
 }

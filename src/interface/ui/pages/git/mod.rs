@@ -65,7 +65,7 @@ async fn list(cx: &Context) -> Result<Page> {
     let page =
         Page::new(Section::GIT, "Git").subtitle(html! { span { "Apps that follow a branch" } });
     if all.is_empty() {
-        let body = html! { p { "Add a repository with a Compose file or job files, and each push is deployed." } (add) };
+        let body = html! { p { "Add a repository with a Compose file or a Dockerfile, and each push is deployed." } (add) };
         return Ok(page.body(empty(Icon::GIT, "No repositories yet", &body)));
     }
     let head = html! { th { "Name" } th { "Status" } th { "Commit" } th.optional { "Branch" } th.optional { "Last deployment" } };

@@ -59,6 +59,8 @@ pub(super) fn held(cx: &Context, it: &Repository) -> Option<Markup> {
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let it = cx.api.call(at(cx.namespaced(), v1::repository)).await?;
+    let dockerfile: v1::DockerfileSettings =
+        cx.api.call(at(cx.namespaced(), v1::repository).read_as()).await?;
     let (base, is_allowed) = (url(&it), may_deploy(cx));
     let action = |label: &str, verb: &str, icon| {
         Action::new(label, format!("{base}/{verb}")).icon(icon).allowed(is_allowed)
@@ -93,7 +95,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
             }
             (card("Details", &details(&it)))
         }
-        @if is_allowed { (form::settings(&it)) }
+        @if is_allowed { (form::settings(&it, &dockerfile)) }
     };
     let page = Page::new(Section::GIT, it.name.as_str()).badges(status(&it.status));
     Ok(page.refresh(REFRESH_INTERVAL).actions(actions).body(body))
@@ -194,7 +196,7 @@ pub(super) async fn deployment(cx: &Context) -> Result<Page> {
 
 pub(super) async fn act(cx: &Context) -> Result<Outcome> {
     if !may_deploy(cx) {
-        return Err(UiError::new(StatusCode::FORBIDDEN, "Your token does not allow this."));
+        return Err(UiError::new(StatusCode::FORBIDDEN, "This needs the role Operator or Admin."));
     }
     let (route, message): (Route<_>, _) = match cx.param(1) {
         "remove" => {

@@ -26,7 +26,7 @@ use crate::feature::node::{Action, Call};
 use crate::feature::{invalid, record};
 use crate::fetch::Checkout;
 use crate::layout::{self, Layout, OVERRIDE_FILE};
-use crate::source;
+use crate::{dockerfile, source};
 
 /// Fails unless a project came from git, and from `wanted` if that URL is given.
 pub(in crate::feature) fn check_source(view: &View, wanted: Option<&str>) -> NodeApiResult<()> {
@@ -38,10 +38,12 @@ pub(in crate::feature) fn check_source(view: &View, wanted: Option<&str>) -> Nod
     Err(fail(ErrorKind::Conflict, format!("the project `{}` {text}", view.summary.name)))
 }
 
+/// `generated` is the text of the file at `path`, if the commit has only a Dockerfile.
 pub(super) async fn apply(
     run: &mut Run<'_>,
     checkout: &Checkout,
     path: &Path,
+    generated: Option<&str>,
 ) -> NodeApiResult<Started> {
     let (key, name) = (run.record.project_key(), run.record.name.clone());
     run.await_idle(&key).await;
@@ -55,9 +57,12 @@ pub(super) async fn apply(
     }
     let (version, current) =
         view.map(|it| (it.summary.version.number, it.definition)).unwrap_or_default();
+    if generated.is_some() {
+        check_only_dockerfile(run, &current)?;
+    }
     let dotenv = if version == 0 { run.record.values.clone() } else { Secret::default() };
     let values = if version == 0 { first_values(run).await? } else { current.values.clone() };
-    let loaded = cpu_bound(|| source::project(checkout, path, &name, values.0));
+    let loaded = cpu_bound(|| source::project(checkout, path, generated, &name, values.0));
     let (loaded, mut files) = loaded.map_err(invalid)?;
     let domains =
         (version == 0).then(|| domains(&run.record.domains, &loaded.project)).transpose()?;
@@ -102,6 +107,17 @@ pub(super) async fn apply(
     proposal.parts.push(part);
     run.current.is_project = true;
     run.propose(Some(&mut record), proposal).await
+}
+
+/// Fails if one service would replace those of a file that the commit has deleted or moved.
+fn check_only_dockerfile(run: &Run<'_>, current: &Definition) -> NodeApiResult<()> {
+    let first = current.settings.compose_files.first();
+    if run.record.digests.is_empty()
+        && first.is_none_or(|it| it.ends_with(dockerfile::COMPOSE_FILE))
+    {
+        return Ok(());
+    }
+    Err(invalid("the commit has no Compose file or job file; hint: set the file's new path"))
 }
 
 /// Returns the values of a new project: those that it inherits from a deleted one, and the given ones.

@@ -24,6 +24,7 @@ use stead_sys::tasks::cpu_bound;
 use stead_view::git::{Deployment, Log, short_commit};
 
 use super::{causes, jobs, project};
+use crate::dockerfile;
 use crate::feature::record::{self, Current, Record, shorten};
 use crate::feature::{Git, invalid};
 use crate::source::{self, Source};
@@ -236,11 +237,21 @@ impl<'a> Run<'a> {
         if checkout.uses_lfs() {
             self.warn("Git LFS files are not fetched, so they contain only a pointer").await;
         }
-        let result =
-            match cpu_bound(|| source::find(&checkout, &self.record.path)).map_err(invalid)? {
-                Source::Compose(path) => Box::pin(project::apply(self, &checkout, &path)).await,
-                Source::Jobs(paths) => Box::pin(jobs::apply(self, &checkout, &paths)).await,
-            };
+        let found = cpu_bound(|| source::find(&checkout, &self.record.path)).map_err(invalid)?;
+        if !matches!(found, Source::Dockerfile { .. })
+            && self.record.dockerfile != dockerfile::Settings::default()
+        {
+            self.warn("the port and the folders to keep apply only to a lone Dockerfile; hint: clear them").await;
+        }
+        let result = match found {
+            Source::Compose(path) => Box::pin(project::apply(self, &checkout, &path, None)).await,
+            Source::Dockerfile { context, file } => {
+                let text = self.record.dockerfile.compose_file(&file);
+                let path = context.join(dockerfile::COMPOSE_FILE);
+                Box::pin(project::apply(self, &checkout, &path, Some(&text))).await
+            }
+            Source::Jobs(paths) => Box::pin(jobs::apply(self, &checkout, &paths)).await,
+        };
         result.map_err(|it| fail(it.kind, it.text.replace(&*checkout.root.to_string_lossy(), ".")))
     }
 
