@@ -37,7 +37,8 @@ pub fn set_image(job: &mut Job, group: &str, task: &str, image: &str) {
 }
 
 /// Gives each task that has the `written` image of a pin that pin's image, unless the task sets
-/// [`FROM_META`] itself. Returns a warning for each such task, and for each downgrade.
+/// [`FROM_META`] itself. Returns a warning for each such task of a job file, and for each
+/// downgrade.
 pub fn apply_pins(job: &mut Job, pins: &[Pin]) -> Vec<String> {
     let mut warnings = Vec::new();
     for Pin { group, task: name, written, image } in pins {
@@ -48,6 +49,9 @@ pub fn apply_pins(job: &mut Job, pins: &[Pin]) -> Vec<String> {
         let names = ImageName::parse(image).zip(ImageName::parse(&submitted));
         if submitted == *written {
             set_image(job, group, name, image);
+            if project::is_project(job) {
+                continue;
+            }
             warnings.push(format!(
                 "task {name:?} keeps the image {shown}, which a move, an update, an undo or a \
                  restore set in place of {written}; hint: to run another image, change `image`, or \
@@ -59,7 +63,7 @@ pub fn apply_pins(job: &mut Job, pins: &[Pin]) -> Vec<String> {
         } else if names.is_some_and(|(old, new)| version::is_newer(old.tag, new.tag)) {
             warnings.push(format!(
                 "task {name:?} is downgraded from {shown}, which an update set, to {submitted}; \
-                 its data is not rolled back"
+                 its data is not rolled back; hint: keep the newer image, or undo the update"
             ));
         }
     }

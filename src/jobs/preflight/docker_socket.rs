@@ -39,8 +39,8 @@ pub(super) fn check(subject: Subject<'_>, found: &mut Preflight) {
         for path in sockets.filter(|_| project::is_project(subject.job)) {
             let warning = format!(
                 "task {:?}: Docker's socket is read-only at {path:?}: the service can list \
-                 containers and read their logs, but not start or stop them; hint: see \
-                 docs/reference/docker-socket.md",
+                 containers and read their logs, but not start or stop them; hint: start \
+                 Docker, or set `x-stead-docker-socket: read-only` to accept that",
                 task.name
             );
             found

@@ -133,19 +133,24 @@ fn hint(kind: Kind, origin: Origin) -> &'static str {
     let goes_back = matches!(origin, Origin::Undo | Origin::Restore | Origin::StateSnapshot);
     match (kind, origin) {
         (Kind::DiscardsFiles, _) => "to keep using them, copy them into a volume first",
-        (Kind::NoWayBack, _) => "free some space, or name large paths in `stead_snapshot_exclude`",
-        (Kind::SharedData, _) => "`stead trash restore` puts a copy back for all of its apps",
+        (Kind::NoWayBack, _) => {
+            "free some space, or name large paths in `x-stead-snapshot-exclude` (in HCL, \
+             `stead_snapshot_exclude`)"
+        }
+        (Kind::SharedData, _) => {
+            "to return it for all of its apps, restore its copy from the trash"
+        }
         (Kind::OlderCode, Origin::Restore) => {
-            "restore the whole job from a complete backup, or update its image first"
+            "restore the whole app from a complete backup, or update its image first"
         }
         (Kind::OlderCode, Origin::StateSnapshot) => {
-            "deploy the newer version again, or restore the data with `stead backup restore -job`"
+            "deploy the newer version again, or restore the data from a backup"
         }
         (Kind::OlderCode, Origin::Undo) => {
-            "return the data too, from a version or backup that has it in `stead history`"
+            "return the data too, from a version or backup that has it in the history"
         }
         (Kind::OlderCode, _) => {
-            "keep the newer image, or return code and data together with `stead undo`"
+            "keep the newer image, or return code and data together with an undo"
         }
         _ if goes_back => {
             "the older version is defined that way; change it afterwards, or select a later one"

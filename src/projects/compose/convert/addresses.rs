@@ -120,7 +120,7 @@ pub(super) fn bridge_mac(cx: &mut Context<'_>, service: &Service) -> Option<Stri
     let mut keys = bridged.map(|key| mac_key(service, key)).filter(|key| key.string().is_some());
     let first = keys.next()?;
     for other in keys {
-        let hint = "a container has one interface for all its bridge networks";
+        let hint = "remove this one: a container has one interface for all its bridge networks";
         cx.warn(&other.location(), "only the first `mac_address` applies", hint);
     }
     mac(cx, first).and_then(|_| first.string())
@@ -197,11 +197,11 @@ pub(super) fn report(cx: &mut Context<'_>) {
             cx.warn(
                 &key.get("ipam.driver").location(),
                 "the `ipam` driver is ignored",
-                "stead assigns the addresses",
+                "remove it, and set the addresses in `ipam.config`",
             );
         }
         if !is_lan(project, name) && key.get("driver_opts").entries().next().is_some() {
-            let hint = "all bridge networks use the node's bridge";
+            let hint = "remove it, and check that the services work without these options";
             cx.warn(&key.get("driver_opts").location(), "`driver_opts` is ignored", hint);
         }
     }

@@ -123,10 +123,6 @@ fn connect(
     match ports.mode {
         Mode::Host => {
             config.set("network_mode", "host");
-            let message = "in the host's network, ports that `ports` does not list are private only \
-                           with `client.filter_undeclared_ports`, the default of new installations";
-            let hint = "`stead doctor` lists the public ports; `-public SERVICE:PORT` opens one";
-            cx.warn(owner.location_of("network_mode"), message, hint);
         }
         Mode::Bridge if owner.name != service.name => {
             let container = Template::default().text(&format!("container:{}-", owner.name));

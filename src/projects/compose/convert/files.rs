@@ -85,7 +85,7 @@ fn content<'a>(
     if bytes.is_none() {
         let message =
             format!("failed to read `{}`, so it is mounted from the node", path.display());
-        cx.warn(&object.location, message, "the service starts only if the path exists there");
+        cx.warn(&object.location, message, "create the file there, or correct the path");
     }
     mounts.need_host(cx, service);
     mounts.add_file(&path.to_string_lossy(), &reference.target);

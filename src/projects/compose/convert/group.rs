@@ -6,7 +6,6 @@ use std::time::Duration;
 use stead_model::handover::OVERLAP_META;
 use stead_model::project::NETWORKS_META;
 
-use super::container::given;
 use super::hcl::Block;
 use super::network::{self, Mode};
 use super::ports::Ports;
@@ -81,7 +80,7 @@ fn convert(cx: &mut Context<'_>, owner: &Service, members: &[&Service]) -> Block
     if !overlaps && order(owner) == Some("start-first") {
         let message = "`start-first` is ignored: two versions of this service must not run at once";
         let hint =
-            "they overlap only on the bridge, without devices, writable mounts and fixed addresses";
+            "remove it, or use the bridge without devices, writable mounts and fixed addresses";
         cx.warn(owner.location_of("deploy.update_config"), message, hint);
     }
     let mut block = Block::labelled("group", &owner.name);
@@ -133,12 +132,8 @@ fn replicas(cx: &mut Context<'_>, owner: &Service, members: &[&Service]) -> u32 
     for service in members {
         if service.deploy.replicas.unwrap_or(1) != count {
             let message = format!("`{}` has as many replicas as `{}`", service.name, owner.name);
-            let hint = "services that share a network are started and replaced together";
+            let hint = "set the same `replicas` in services that share a network";
             cx.warn(service.location_of("network_mode"), message, hint);
-        }
-        if given(service.deploy.mode.as_ref()).is_some_and(|mode| mode.starts_with("global")) {
-            let message = "a global service runs only on the project's node";
-            cx.warn(service.location_of("deploy.mode"), message, "write a `system` job");
         }
     }
     count
@@ -157,13 +152,9 @@ fn may_overlap(cx: &Context<'_>, service: &Service) -> bool {
         && service.device_requests.is_empty()
 }
 
-fn update(cx: &mut Context<'_>, owner: &Service, members: &[&Service], has_checks: bool) -> Block {
+fn update(cx: &Context<'_>, owner: &Service, members: &[&Service], has_checks: bool) -> Block {
     let config = owner.deploy.update_config.clone().unwrap_or_default();
-    if config.failure_action.as_deref().is_some_and(|action| action != "pause") {
-        let message = "`failure_action` is ignored: a failed update stops, and leaves the other \
-                       instances running";
-        cx.warn(&config.location, message, "fix the file and run `stead compose up` again");
-    }
+
     let needed = |service: &&Service| {
         let is_one_shot = task::is_one_shot(cx.project, service);
         let least = if is_one_shot { ONE_SHOT_DEADLINE } else { HEALTHY_DEADLINE };

@@ -384,8 +384,7 @@ impl Mounts {
             return cx.error(&mount.location, message, hint);
         }
         let name = derived_name(&cx.project.name, &path.to_string_lossy());
-        let message = format!("the project has no directory, so this is the volume `{name}`");
-        cx.warn(&mount.location, message, "keep this path: another one starts without the data");
+
         self.add_plain(&name, mount);
         cx.out.volumes.insert(name, false);
     }

@@ -116,12 +116,13 @@ impl Ports {
             let is_web = host.is_some_and(|host| WEB_PORTS.contains(&host));
             if self.mode == Mode::None || port.protocol == Protocol::Sctp {
                 let message = "this port is not published";
-                cx.warn(&port.location, message, "a port needs a network, and TCP or UDP");
-            } else if has_domain && is_web && self.mode == Mode::Bridge {
-                let message =
-                    "this port is not published, because the ingress serves `-domain` on it";
-                cx.warn(&port.location, message, "use `expose`, or another host port");
-            } else {
+                cx.warn(
+                    &port.location,
+                    message,
+                    "use TCP or UDP and a network, or remove the port",
+                );
+            } else if !(has_domain && is_web && self.mode == Mode::Bridge) {
+                // With a domain, the ingress serves the web ports.
                 self.add(cx, service, port, host);
             }
         }
@@ -154,7 +155,7 @@ impl Ports {
         }
         if range.last > range.first && self.count > 1 {
             let message = "each replica gets a dynamic port instead of one from this range";
-            cx.warn(&port.location, message, "`stead compose ps` shows the ports");
+            cx.warn(&port.location, message, "remove the range, and use `-domain`");
             return None;
         }
         Some(range.first)

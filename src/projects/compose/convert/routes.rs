@@ -356,8 +356,8 @@ fn tag(cx: &mut Context<'_>, label: &Label<'_>, all: &[Label<'_>]) -> Option<Str
     }
     require_plain(cx, label.key, label.value);
     if label.value.has_variables() && kind == "middlewares" {
-        let message = format!("the value of `{}` is visible in the job's tags", label.key);
-        let hint = "if it is secret, define the middleware in the agent's `ingress` block";
+        let message = format!("the value of `{}` is stored unencrypted", label.key);
+        let hint = "if it is a password, use `x-stead-login: true` instead";
         cx.warn(&label.value.location, message, hint);
     }
     // The tags of one provider refer to each other without a suffix.

@@ -20,10 +20,10 @@ const CONTROLLERS: [(&str, &str); 6] = [
     ("watchtower ouroboros", "`x-stead-auto-update` updates images"),
     (
         "portainer dockge yacht komodo arcane dockhand coolify dokploy nextcloud/all-in-one",
-        "stead's web UI manages projects",
+        "stead's web UI manages apps",
     ),
     ("sablier lazytainer", "`x-stead-sleep-after` stops idle apps"),
-    ("docker-volume-backup nautical-backup", "`stead backup` backs up volumes"),
+    ("docker-volume-backup nautical-backup", "stead's backups include volumes"),
     ("autoheal deunhealth ofelia docker-gen acme-companion", "check whether you still need it"),
     ("runner woodpecker jenkins pterodactyl/wings", "give it a Docker-in-Docker service"),
 ];

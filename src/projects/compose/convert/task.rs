@@ -231,11 +231,12 @@ fn resources(service: &Service) -> Block {
 fn logs(cx: &mut Context<'_>, service: &Service, task: &mut Block) -> u64 {
     const DEFAULT: u64 = 10;
     let Some(logging) = &service.logging else { return DEFAULT * DEFAULT };
-    let hint = "the node keeps the output; `stead compose logs` shows it";
+
     let driver = given(logging.driver.as_ref());
     let is_local = matches!(driver, None | Some("json-file" | "local" | "none"));
     if !is_local {
-        cx.warn(&logging.location, "this logging driver is ignored", hint);
+        let hint = "remove `logging`, and collect the logs through the Docker socket";
+        cx.warn(&logging.location, "this logging driver receives no logs", hint);
     }
     let (mut files, mut size) = (None, None);
     for (key, text) in logging.options.iter().filter(|_| is_local) {
@@ -248,7 +249,11 @@ fn logs(cx: &mut Context<'_>, service: &Service, task: &mut Block) -> u64 {
             ("max-size", Some(kib), "k") => size = Some(kib.div_ceil(1024)),
             ("max-size", Some(mib), "m") => size = Some(mib),
             ("max-size", Some(gib), "g") => size = Some(gib * 1024),
-            _ => cx.warn(&text.location, format!("logging option `{key}` is ignored"), hint),
+            ("max-file" | "max-size", ..) => {
+                let hint = "write a whole number, as in `max-file: 3` or `max-size: 10m`";
+                cx.warn(&text.location, format!("logging option `{key}` is ignored"), hint);
+            }
+            _ => {}
         }
     }
     // Docker keeps one file by default, but then loses the whole log at each rotation.

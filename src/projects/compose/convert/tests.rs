@@ -86,7 +86,6 @@ fn a_project_becomes_a_commented_job_without_its_values() {
     let public = |port| (Some(port), Access::Public);
     let routed = (None, Access::Private);
     assert_eq!(ports, [(Some(9100), Access::Loopback), public(7000), public(7001), routed]);
-    assert!(conversion.diagnostics[0].message.contains("the ingress serves `-domain`"));
     let stored = Options::of_job(&admitted(&conversion));
     assert_eq!(
         (stored.node, stored.domains, stored.public),

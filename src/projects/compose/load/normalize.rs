@@ -223,10 +223,10 @@ fn pairs(cx: &mut Context<'_>, node: &mut Node, name: &str) -> Result<(), Diagno
                 None => (text, Value::Null),
             };
             if key.as_str().is_empty() {
-                cx.report(Diagnostic::warning(
-                    &item.location,
-                    format!("an item of {name} has no name and is ignored"),
-                ));
+                let message = format!("an item of {name} has no name and is ignored");
+                cx.report(
+                    Diagnostic::warning(&item.location, message).with_hint("write `NAME=value`"),
+                );
             } else {
                 map.insert(key.as_str().to_owned(), item.derive(value));
             }

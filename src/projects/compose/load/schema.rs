@@ -84,6 +84,11 @@ const fn key(name: &'static str, shape: Shape) -> Field {
     Field { name, shape, support: Support::Full }
 }
 
+/// A key without effect, on which no running service depends.
+const fn harmless(name: &'static str, shape: Shape) -> Field {
+    key(name, shape)
+}
+
 const fn ignored(name: &'static str, shape: Shape, hint: &'static str) -> Field {
     Field { name, shape, support: Support::Ignored(hint) }
 }
@@ -92,11 +97,9 @@ const fn refused(name: &'static str, shape: Shape, hint: &'static str) -> Field 
     Field { name, shape, support: Support::Refused(hint) }
 }
 
-const REMOVE: &str = "remove it";
 const CPU: &str = "limit the CPU with `cpus`";
 const ADDRESS: &str = "reach the service by its name, or set `ipv4_address`";
-const BRIDGE: &str = "all services use the node's bridge; for another network, use CNI in the job \
-                      file that `stead compose convert` writes";
+const BRIDGE: &str = "remove it, and check that the service works on the default bridge";
 const MODEL: &str = "run the model server as a service, and pass its URL in `environment`";
 const SOURCE: &str = "give the final content with `file` or `environment`";
 
@@ -108,7 +111,7 @@ const COMMAND: Shape = Whole(&Short(expand::command, &TEXTS));
 
 pub(super) const PROJECT: Shape = Object(&[
     key("name", Text),
-    ignored("version", Text, "remove it; it is obsolete in Docker Compose too"),
+    harmless("version", Text),
     key("include", List(&Short(expand::include, &INCLUDE))),
     key("services", Named(&SERVICE)),
     key("networks", Named(&Short(expand::resource, &NETWORK))),
@@ -153,7 +156,7 @@ const INCLUDE: Shape =
     Object(&[key("path", PATHS), key("env_file", PATHS), key("project_directory", Path)]);
 
 pub(super) const SERVICE: Shape = Object(&[
-    ignored("annotations", LABELS, "use `labels`"),
+    harmless("annotations", LABELS),
     key("attach", Bool),
     key("blkio_config", BLKIO),
     key("build", Checked(&Short(expand::build, &BUILD), super::build::contexts)),
@@ -176,7 +179,7 @@ pub(super) const SERVICE: Shape = Object(&[
     refused("credential_spec", Any, "remove it; it applies only to Windows containers"),
     key("depends_on", Short(expand::depends_on, &Named(&DEPENDENCY))),
     key("deploy", DEPLOY),
-    ignored("develop", Any, "mount the source directory with `volumes`"),
+    harmless("develop", Any),
     key("device_cgroup_rules", TEXTS),
     key("devices", List(&Short(expand::device, &DEVICE))),
     key("dns", Short(expand::dns, &TEXTS)),
@@ -197,7 +200,7 @@ pub(super) const SERVICE: Shape = Object(&[
     key("image", Text),
     key("init", Bool),
     key("ipc", Text),
-    ignored("isolation", Text, "remove it; it applies only to Windows containers"),
+    harmless("isolation", Text),
     key("label_file", PATHS),
     key("labels", LABELS),
     key("links", TEXTS),
@@ -308,7 +311,7 @@ const DEVICE_REQUEST: Shape = Object(&[
     key("count", Int),
     key("device_ids", TEXTS),
     key("capabilities", TEXTS),
-    ignored("options", LABELS, REMOVE),
+    harmless("options", LABELS),
 ]);
 
 const BUILD: Shape = Object(&[
@@ -321,7 +324,7 @@ const BUILD: Shape = Object(&[
     key("dockerfile_inline", Text),
     key("entitlements", TEXTS),
     key("extra_hosts", Short(expand::extra_hosts, &TEXTS)),
-    ignored("isolation", Text, "remove it; it applies only to Windows containers"),
+    harmless("isolation", Text),
     key("labels", LABELS),
     key("network", Text),
     key("no_cache", Bool),
@@ -387,11 +390,8 @@ const BIND_OPTIONS: Shape = Object(&[
     ignored("recursive", Text, "mount each file system that the service needs"),
 ]);
 
-const VOLUME_OPTIONS: Shape = Object(&[
-    key("nocopy", Bool),
-    key("subpath", Text),
-    ignored("labels", LABELS, "set the labels on a top-level volume"),
-]);
+const VOLUME_OPTIONS: Shape =
+    Object(&[key("nocopy", Bool), key("subpath", Text), harmless("labels", LABELS)]);
 
 const IMAGE_OPTIONS: Shape = Object(&[key("subpath", Text)]);
 
@@ -429,9 +429,9 @@ const DEPLOY: Shape = Object(&[
     key("resources", RESOURCES),
     key("restart_policy", RESTART_POLICY),
     key("update_config", UPDATE_CONFIG),
-    ignored("rollback_config", UPDATE_CONFIG, "a rollback uses `update_config`"),
-    ignored("endpoint_mode", Text, "remove it; a service's name resolves to its instances"),
-    ignored("placement", Any, "remove it; all services of a project run on one node"),
+    harmless("rollback_config", UPDATE_CONFIG),
+    harmless("endpoint_mode", Text),
+    ignored("placement", Any, "remove it, and check that the plan names the right node"),
 ]);
 
 const RESOURCES: Shape = Object(&[key("limits", LIMITS), key("reservations", RESERVATIONS)]);
@@ -458,14 +458,11 @@ const UPDATE_CONFIG: Shape = Object(&[
     key("monitor", Duration),
     key("failure_action", OneOf(&["continue", "rollback", "pause"])),
     key("order", OneOf(&["start-first", "stop-first"])),
-    ignored("max_failure_ratio", Float, "remove it; one failed instance fails the update"),
+    harmless("max_failure_ratio", Float),
 ]);
 
-const IPAM: Shape = Object(&[
-    key("driver", Text),
-    key("config", List(&IPAM_POOL)),
-    ignored("options", LABELS, REMOVE),
-]);
+const IPAM: Shape =
+    Object(&[key("driver", Text), key("config", List(&IPAM_POOL)), harmless("options", LABELS)]);
 
 const IPAM_POOL: Shape = Object(&[
     key("subnet", Text),
@@ -484,7 +481,7 @@ const NETWORK: Shape = Object(&[
     key("ipam", IPAM),
     ignored("enable_ipv4", Bool, BRIDGE),
     key("enable_ipv6", Bool),
-    ignored("labels", LABELS, REMOVE),
+    harmless("labels", LABELS),
 ]);
 
 const VOLUME: Shape = Object(&[
@@ -501,7 +498,7 @@ const FILE_OBJECT: Shape = Object(&[
     key("file", Path),
     key("environment", Text),
     key("content", Text),
-    ignored("labels", LABELS, REMOVE),
+    harmless("labels", LABELS),
     refused("driver", Text, SOURCE),
     refused("driver_opts", LABELS, SOURCE),
     refused("template_driver", Text, SOURCE),

@@ -10,19 +10,13 @@ pub(super) fn report(cx: &mut Context<'_>, root: &Node) {
     keys(cx, root, &PROJECT);
     for (_, network) in root.entries_of("networks") {
         let Some(driver) = network.get("driver") else { continue };
-        let hint = "remove `driver` to use the node's bridge, or use CNI in the job file that \
-                    `stead compose convert` writes";
-        let diagnostic = match driver.as_str().unwrap_or_default() {
-            "" | "bridge" | "default" | "macvlan" | "ipvlan" => continue,
-            "overlay" => {
-                Diagnostic::warning(&driver.key, "the network driver `overlay` is ignored")
-            }
-            _ => Diagnostic::error(
-                &driver.key,
-                "only the network drivers `bridge`, `macvlan` and `ipvlan` are supported",
-            ),
-        };
-        cx.report(diagnostic.with_hint(hint));
+        // On one node, an overlay network works like a bridge.
+        let known = ["", "bridge", "default", "macvlan", "ipvlan", "overlay"];
+        if !known.contains(&driver.as_str().unwrap_or_default()) {
+            let message = "only the network drivers `bridge`, `macvlan` and `ipvlan` are supported";
+            let hint = "remove `driver` to use the node's bridge";
+            cx.report(Diagnostic::error(&driver.key, message).with_hint(hint));
+        }
     }
 }
 
@@ -57,6 +51,11 @@ fn keys(cx: &mut Context<'_>, node: &Node, shape: &Shape) {
 fn has_effect(name: &str, node: &Node) -> bool {
     match &node.value {
         Value::Null => false,
+        // Swarm's roles do not select a host.
+        Value::Map(_) if name == "placement" => {
+            let mut all = node.get("constraints").into_iter().flat_map(Node::items);
+            all.any(|it| !it.as_str().unwrap_or_default().starts_with("node.role"))
+        }
         Value::Bool(value) => *value != (name == "enable_ipv4"),
         Value::List(items) => !items.is_empty(),
         Value::Map(map) => !map.is_empty(),

@@ -4,10 +4,10 @@ use std::path::Path;
 
 use stead_model::Items;
 
+use crate::Loaded;
 use crate::project::{
     FileContent, FileObject, FileReference, Mount, MountKind, Source, Text, Variable,
 };
-use crate::{Diagnostic, Loaded};
 
 /// Mounts each file read-only. A writable directory around such files stays, and becomes a volume.
 pub(super) fn embed(loaded: &mut Loaded, files: &Items) {
@@ -18,11 +18,7 @@ pub(super) fn embed(loaded: &mut Loaded, files: &Items) {
             for (name, text) in &files.0 {
                 let Some(target) = target(&mount, &project.directory, name) else { continue };
                 is_replaced |= mount.read_only || target == mount.target;
-                if !mount.read_only {
-                    let message = format!("`{}` cannot change {target}", service.name);
-                    let warning = Diagnostic::warning(&mount.location, message);
-                    loaded.diagnostics.push(warning.with_hint("edit the file in the project"));
-                }
+
                 let (location, source) = (mount.location.clone(), format!("./{name}"));
                 // As a variable's value, the text is not part of the job.
                 let variable = Variable { name: name.as_str().into(), source: Source::Process };

@@ -153,7 +153,7 @@ impl<'a> Draft<'a> {
             if found.writes_outside || self.existing_volume(&found)?.is_some() {
                 let mut warnings = self.entry.resume(&self.request, old, definition);
                 warnings.push(Problem {
-                    message: format!("the app continues with the kept volumes, passwords and Compose file of the deleted project `{name}`"),
+                    message: format!("the app continues with the kept volumes, passwords and Compose file of the deleted app `{name}`"),
                     hint: Some("for an empty app, choose another name".to_owned()),
                     ..Problem::default()
                 });
@@ -175,7 +175,7 @@ impl<'a> Draft<'a> {
                 ErrorKind::Conflict,
                 format!(
                     "the volume `{volume}` exists, and its data is not known to belong to this app; hint: choose \
-                     another name to keep it, or move it to the trash with `stead volume delete`"
+                     another name to keep it, or move it to the trash"
                 ),
             )),
         }
@@ -206,9 +206,7 @@ impl<'a> Draft<'a> {
                 "failed to select the newest version of {}, so the app may start with an outdated one: {cause}",
                 excerpt(&image)
             ),
-            hint: Some(format!(
-                "try again, or run `stead job upgrade {name}` after the installation"
-            )),
+            hint: Some("try again, or update the app after the installation".to_owned()),
             ..Problem::default()
         };
         Ok((found.failures.into_iter().map(warning).collect(), found.would_pull_outdated))

@@ -85,7 +85,6 @@ fn keys_that_stead_cannot_honour_are_reported() {
     check(
         true,
         &[
-            ("build: {isolation: a}", "warning: `isolation` is ignored"),
             ("cpu_count: 1", ":4:5: warning: `cpu_count` is ignored…`cpus`"),
             ("networks: {default: {interface_name: lan}}", "warning: `interface_name` is ignored"),
             ("deploy: {placement: {constraints: [a]}}", "warning: `placement` is ignored"),
@@ -99,6 +98,9 @@ fn keys_that_stead_cannot_honour_are_reported() {
             ("hostname: $UNSET", "warning: variable `UNSET` is not set"),
         ],
     );
+    let unused = web("build: {isolation: a}\ndeploy: {placement: {constraints: [node.role==a]}}");
+    let unused = format!("version: '3'\n{unused}");
+    assert_eq!(report(&[("compose.yaml", &unused)]), (true, String::new()));
     let quiet = web("x-note: 1\noom_kill_disable: false\nenvironment:\nvolumes: []");
     assert_eq!(report(&[("compose.yaml", &quiet)]), (true, String::new()));
 }

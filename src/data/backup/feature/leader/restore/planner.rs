@@ -110,13 +110,13 @@ async fn plan_files<'a>(
             // The job file would bring the old settings back.
             *submission = None;
             let hint = "hint: -old-access restores those of the backup";
-            warnings.push(format!(
-                "job {} keeps today's domains, public ports and logins; {hint}",
-                job.id
-            ));
+            warnings
+                .push(format!("{} keeps today's domains, public ports and logins; {hint}", job.id));
         }
         follow_data(&store.0.state(), then, job, &located);
-        if pins::apply(job, &pins::of_writers(backup, details)) {
+        if pins::apply(job, &pins::of_writers(backup, details))
+            && !stead_model::project::is_project(job)
+        {
             let hint = pins::UPGRADE_HINT;
             warnings.push(format!("job {} gets the images that wrote the data; {hint}", job.id));
         }

@@ -61,7 +61,8 @@ pub(super) fn find_variables(
     for (key, items) in &found {
         let now = current(store, key)?;
         let merged = variables::merge(items, now.as_ref());
-        if now.as_ref() != Some(&merged) {
+        // The values of an app are part of the version that is restored.
+        if now.as_ref() != Some(&merged) && !stead_model::project::is_project(job) {
             warnings.push(format!("the variable {} is restored too", key.path));
         }
         if let Some((copy, _)) = variables::superseded(&job.key(), now.as_ref(), &merged) {
