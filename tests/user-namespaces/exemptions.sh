@@ -13,9 +13,9 @@ project '' plain: 'device: devices: [/dev/zero:/dev/other]' 'kept: userns_mode: 
   'capability: cap_add: [SYS_NICE]' 'chosen: userns_mode: host' 'peer: pid: "service:chosen"' \
   'behind: network_mode: "service:capability"' 'ram: volumes: [./ram:/data]'
 up --dry-run
-printed 'compose.yaml:7:3: warning: .privileged. runs without a user namespace, because it is privileged'
+printed '^  .privileged. runs without a user namespace, because it is privileged'
+jq -Rs '{Edit: {SetFiles: {"compose.yaml": .}}}' compose.yaml | stead operator api -X PUT '/v1/changes/plan?job=demo' >plan.json
 up
-stead operator api -X PUT /v1/project/demo/plan <<<'{}' >plan.json
 for service in privileged network pid ipc capability chosen peer; do
   printed ".$service. runs without a user namespace, because"
   grep -q ".$service. runs without a user namespace, because" plan.json
@@ -23,7 +23,7 @@ for service in privileged network pid ipc capability chosen peer; do
 done
 printed '.ram. started without a user namespace'
 has_host_users ram
-[ "$(printed 'warning.* without a user namespace' | wc -l)" = 8 ]
+[ "$(printed ' without a user namespace' | wc -l)" = 8 ]
 for service in plain device kept joined behind; do is_remapped $service; done
 prints '^uid=7 gid=8' compose exec -T kept id
 for service in joined behind peer; do

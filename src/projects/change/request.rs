@@ -3,7 +3,7 @@
 use stead_compose::record::{Applied, Effect, Preview, Subject};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
-use stead_plan::api::{Event, Plan, Request, Started};
+use stead_plan::api::{Plan, Request, Started};
 use stead_plan::risk::Origin;
 use stead_project::Record;
 use stead_project::draft::{Draft, Rejection, Session, plain};
@@ -34,7 +34,7 @@ async fn proposal(
         }
         (None, None) => (Origin::Edit, Box::pin(session.draft(record, edit)).await?, Vec::new()),
     };
-    let Draft { mut version, preview, index, .. } = draft;
+    let Draft { mut version, preview, index, restarts, notes, .. } = draft;
     if version.note.is_empty() {
         version.note = cause(&preview);
     }
@@ -48,7 +48,13 @@ async fn proposal(
         page: format!("projects/{}@{}", session.key.id, session.key.namespace),
         ..Proposal::default()
     };
-    Ok((Plan { preview, ..plan }, Some(proposal)))
+    Ok((Plan { preview, restarts, notes, ..plan }, Some(proposal)))
+}
+
+/// Completes the plan of a request with that of its proposal.
+fn merged(mut own: Plan, Plan { risks, new_code, data, restarts, .. }: Plan) -> Plan {
+    own.restarts.extend(restarts);
+    Plan { risks, new_code, data, ..own }
 }
 
 /// Describes an edit for the history, without a value.
@@ -75,13 +81,12 @@ pub(crate) async fn plan(
     let (_, record) = session.open_for(&request.edit).await?;
     match proposal(cx, session, &record, request).await {
         Ok((plan, None)) => Ok(plan),
-        Ok((Plan { preview, target, .. }, Some(proposal))) => {
-            let plan = cx.plan(&session.store, proposal).await?;
-            let target = target.map(|it| Event {
-                data_time: it.data_time.filter(|_| !plan.data.is_empty()),
-                ..it
-            });
-            Ok(Plan { preview, target, ..plan })
+        Ok((own, Some(proposal))) => {
+            let mut plan = merged(own, cx.plan(&session.store, proposal).await?);
+            if let Some(target) = plan.target.as_mut().filter(|_| plan.data.is_empty()) {
+                target.data_time = None;
+            }
+            Ok(plan)
         }
         Err(rejection) if matches!(rejection.kind, ErrorKind::Denied | ErrorKind::Unavailable) => {
             Err(rejection.into())
@@ -104,13 +109,13 @@ pub(crate) async fn start(
 ) -> NodeApiResult<Started> {
     Changes::await_turn(&session.store, &session.key).await;
     let (_guard, mut record) = session.open_for(&request.edit).await?;
-    let (Plan { preview, target, .. }, proposal) = proposal(cx, session, &record, request).await?;
+    let (own, proposal) = proposal(cx, session, &record, request).await?;
     let proposal = proposal.ok_or_else(|| {
         Error::invalid("that data is in a backup").hint("restore the job from it")
     })?;
     let Started { plan, progress } =
         Box::pin(cx.propose(&session.store, Some(&mut record), proposal)).await?;
-    Ok(Started { plan: Plan { preview, target, ..plan }, progress })
+    Ok(Started { plan: merged(own, plan), progress })
 }
 
 /// Returns a plan as the routes of 0.3.0 show it: its risks are its first warnings.

@@ -190,6 +190,8 @@ impl Review<'_> {
         }
         scope.stopped.extend(part.restarted.clone());
         scope.halted.extend(part.restarted.clone());
+        let stopped = image_pin::tasks(job).filter(|it| scope.stopped.contains(&it.0.name));
+        self.plan.restarts.extend(stopped.map(|it| it.1.name.clone()));
         self.journal.observe = self.journal.observe.max(self.observation(job, &renewed));
         self.journal.scopes.push(scope);
         self.plan.new_code.extend(renewed.into_iter().map(|it| it.1));

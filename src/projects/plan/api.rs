@@ -57,6 +57,23 @@ pub struct Plan {
     /// The state to which an undo returns. For a backup, the rest of the plan is empty, and the
     /// caller continues with the restore of the job.
     pub target: Option<Event>,
+    /// The services whose containers are replaced or restarted, also only for a snapshot.
+    pub restarts: BTreeSet<String>,
+    /// The effects that have no line and need no action, such as the privileges of a new app.
+    pub notes: Vec<String>,
+}
+
+impl Plan {
+    /// Describes the effect on a service that is updated or unchanged.
+    pub fn effect_on(&self, service: &str, is_updated: bool) -> &'static str {
+        match (is_updated, self.restarts.contains(service)) {
+            _ if self.new_code.contains(service) => "update, restarts with new code",
+            (true, true) => "update, restarts",
+            (true, false) => "update, no restart",
+            (false, true) => "unchanged, restarts",
+            (false, false) => "unchanged",
+        }
+    }
 }
 
 /// The response of [`start_change`]. The change continues without the connection.

@@ -2,13 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stead_compose::Project;
 use stead_compose::deploy::{Change, Plan};
 use stead_compose::record::{Address, Definition, Effect, Line, Preview, Problem, Subject};
+use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
+use stead_model::reason::Exhaustion;
 
 use crate::fingerprint::matches;
-use crate::problem::{located, of_admission, plain};
-use crate::{Record, volumes};
+use crate::problem::{located, plain};
+use crate::{Record, delete, volumes};
 
 type Map = BTreeMap<String, String>;
 
@@ -45,8 +48,8 @@ pub(crate) fn preview(old: &Definition, new: &Definition, plan: &Plan) -> Previe
         differences(Subject::Domain, &keyed(&old.domains), &keyed(&new.domains)),
         differences(Subject::PublicPort, &keyed(&old.public), &keyed(&new.public)),
     ];
-    let mut warnings: Vec<Problem> = plan.conversion.diagnostics.iter().map(located).collect();
-    warnings.extend(of_admission(&plan.dry_run.warnings));
+    let mut warnings: Vec<Problem> =
+        plan.warnings(Some(old), &new.files).iter().map(located).collect();
     for name in stead_compose::stored::unused_values(&plan.conversion.job_id, old, new) {
         warnings.push(plain(&format!(
             "nothing uses the value `{name}`; hint: to pass it to a service, add `{name}: \
@@ -55,10 +58,16 @@ pub(crate) fn preview(old: &Definition, new: &Definition, plan: &Plan) -> Previe
     }
     for (group, metric) in &plan.dry_run.failed_tg_allocs {
         let causes = metric.dimension_exhausted.keys().map(String::as_str).collect::<Vec<_>>();
+        // The servers name a requirement that no node meets, and a stopping container frees its port.
+        let is_named =
+            causes.is_empty() && plan.dry_run.warnings.contains(&format!("* group {group:?}"));
+        if is_named || causes.iter().any(|it| Exhaustion::of(it).is_ending) {
+            continue;
+        }
         let cause = if causes.is_empty() { "not available".to_owned() } else { causes.join(", ") };
-        warnings.push(plain(&format!(
-            "`{group}` cannot start on the project's node now ({cause}); hint: it waits until the \
-             node is ready, and has the memory, CPU and ports that it needs"
+        warnings.insert(0, plain(&format!(
+            "`{group}` cannot start on the app's node now ({cause}); hint: check that the node is \
+             ready, and free the memory, CPU or ports for which the service waits"
         )));
     }
     let (lines, node_name) = (lines.concat(), plan.node_name.clone());
@@ -73,9 +82,13 @@ fn addresses(plan: &Plan) -> Vec<Address> {
     });
     let ports = plan.conversion.ports.iter().map(|port| Address {
         service: port.service.clone(),
-        address: port.host.map_or_else(|| "a dynamic port".to_owned(), |it| format!("port {it}")),
+        address: match port.host {
+            Some(number) => format!("port {number}"),
+            None if port.is_for_route => "the port behind its domain".to_owned(),
+            None => format!("a port that is chosen at its start, for {}", port.target),
+        },
         reachable_from: port.access.describe().to_owned()
-            + if port.is_for_route { ", unless `protect_ports` closes it" } else { "" },
+            + if port.is_for_route { ", unless it is closed to protect a login" } else { "" },
     });
     urls.chain(ports).collect()
 }
@@ -104,14 +117,11 @@ pub(crate) fn add_state(preview: &mut Preview, record: &Record, plan: &Plan) {
     for name in job.as_deref().map(|job| plan.lost_logins(job)).unwrap_or_default() {
         preview.lines.push(Line { subject: Subject::Login, name, effect: Effect::Delete });
     }
-    if job.as_ref().is_none_or(|job| job.stop) {
-        preview.warnings.push(plain("the project is stopped, and this change starts it"));
-    }
+
     if job.is_some() && !matches(&entry.job, &record.fingerprint()) {
-        preview.warnings.push(plain(
-            "the project's job was edited directly, and this change discards that edit; hint: to \
-             keep it, make the same change in the Compose file",
-        ));
+        let text = "the app was edited outside its file, and this change discards that edit; hint: \
+                    to keep it, make the same change in the Compose file";
+        preview.warnings.insert(0, plain(text));
     }
 }
 
@@ -121,11 +131,32 @@ pub(crate) fn inheritance(deleted: &Definition, new: &Definition) -> Vec<Problem
         deleted.values.0.iter().filter(|(name, old)| new.values.0.get(*name) != Some(*old));
     let changed = changed.map(|(name, _)| {
         plain(&format!(
-            "`{name}` differs from its value in the deleted project, whose data may need the old \
-             one; hint: the project's earlier versions keep it"
+            "`{name}` differs from its value in the deleted app, whose data may need the old \
+             one; hint: copy it from an earlier version"
         ))
     });
-    let text =
-        "a deleted project had this name, so its passwords and any kept volumes are used again";
-    std::iter::once(plain(text)).chain(changed).collect()
+    changed.collect()
+}
+
+/// Returns the new effects that need no action.
+pub(crate) fn notes(
+    record: &Record,
+    project: &Project,
+    old: Option<&Definition>,
+    plan: &Plan,
+) -> NodeApiResult<Vec<String>> {
+    let mut notes = plan.notes().to_vec();
+    if old.is_some() && record.job().is_none_or(|job| job.stop) {
+        notes.push("the app is stopped, and this change starts it".to_owned());
+    } else if old.is_none() && !delete::inherited_values(record)?.0.is_empty() {
+        let text = "a deleted app had this name, so its passwords and kept volumes are used again";
+        notes.push(text.to_owned());
+    }
+    let is_new = |file: &str| old.is_none_or(|it| !it.files.0.contains_key(file));
+    for service in &project.services {
+        let files =
+            service.configs.iter().filter(|it| it.source.strip_prefix("./").is_some_and(is_new));
+        notes.extend(files.map(|it| format!("`{}` gets {} read-only", service.name, it.target)));
+    }
+    Ok(notes)
 }

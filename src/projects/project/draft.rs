@@ -2,6 +2,8 @@
 //!
 //! Nothing is changed here. The crate `change` reviews a [`Draft`], and calls [`install`].
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_api_client::v1;
@@ -30,6 +32,9 @@ pub struct Draft {
     pub preview: Preview,
     /// The modify index of the job from which it is derived.
     pub index: Index,
+    /// See [`stead_plan::api::Plan::restarts`].
+    pub restarts: BTreeSet<String>,
+    pub notes: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -63,9 +68,11 @@ impl Session {
         edit: &Edit,
         undo: Option<Return<'_>>,
     ) -> Result<Draft, Rejection> {
-        let Prepared { definition, plan, preview } =
+        let Prepared { definition, plan, preview, notes } =
             plan::prepare(self, record, edit, undo).await?;
-        let mut draft = Draft { preview, ..self.admit_derived(&plan.derived()).await? };
+        let restarts = plan.restarts();
+        let mut draft =
+            Draft { preview, restarts, notes, ..self.admit_derived(&plan.derived()).await? };
         // The empty entry has kept admission from pinning an image. The next plan would remove it,
         // and restart the service for that.
         let tasks = draft.version.job.task_groups.iter_mut().flat_map(|it| &mut it.tasks);
@@ -161,7 +168,7 @@ impl Session {
             ..Version::default()
         };
         let preview = Preview { warnings: problem::of_admission(&warnings), ..Preview::default() };
-        Ok(Draft { version, preview, index })
+        Ok(Draft { version, preview, index, ..Draft::default() })
     }
 
     async fn admit_derived(&self, derived: &Derived) -> NodeApiResult<Draft> {

@@ -25,6 +25,7 @@ pub(crate) struct Prepared {
     pub(crate) definition: Definition,
     pub(crate) plan: Plan,
     pub(crate) preview: Preview,
+    pub(crate) notes: Vec<String>,
 }
 
 pub(crate) fn current_number(record: &Record) -> u64 {
@@ -143,12 +144,13 @@ async fn derive(
         warnings.extend(Box::pin(checked).await?.as_ref().map(problem::located));
     }
     Box::pin(plan.check_subnets(api)).await?;
+    let notes = describe::notes(record, project, old.as_ref(), &plan)?;
     let mut preview = describe::preview(&old.unwrap_or_default(), &definition, &plan);
     describe::add_volumes(&mut preview, record, &old_volumes, &plan);
     describe::add_state(&mut preview, record, &plan);
     preview.version = current_number(record);
-    preview.warnings.extend(warnings);
-    Ok(Prepared { definition, plan, preview })
+    preview.warnings.splice(..0, warnings);
+    Ok(Prepared { definition, plan, preview, notes })
 }
 
 /// Returns the new definition, and warnings.
@@ -167,7 +169,7 @@ fn edited(
         for (path, item) in variables::absorb(&mut base, &recorded, &stored) {
             warnings.push(problem::plain(&format!(
                 "`{item}` was edited directly in the variable {path}, and this change discards \
-                 that edit; hint: to keep it, set it in the project's values or files"
+                 that edit; hint: to keep it, set it in the app's values or files"
             )));
         }
     } else {
@@ -185,7 +187,7 @@ fn edited(
         if is_reconstructed(&base) {
             warnings.push(problem::plain(
                 "that version's file is reconstructed, and lacks any hooks, links, fixed addresses \
-                 and direct edits of its job; hint: revert the job to get those back",
+                 and direct edits; hint: add those that it needs to the file",
             ));
         }
     }

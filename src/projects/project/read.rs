@@ -111,25 +111,25 @@ fn notices(record: &Record) -> NodeApiResult<Vec<String>> {
     let is_busy = record.is_changing() || follow::check_lease(&record.store, &record.key).is_err();
     let Some(entry) = record.current().filter(|_| !is_busy) else { return Ok(Vec::new()) };
     let Some(job) = record.job() else {
-        let text = "Another job has taken this name, so the project cannot start.";
+        let text = "Another job has taken this name, so the app cannot start. Delete that job.";
         let is_taken = record.store.0.state().job(&record.key).is_some();
         return Ok(is_taken.then(|| text.to_owned()).into_iter().collect());
     };
     let mut found = Vec::new();
     if is_reconstructed(&record.definition(entry)?) {
-        let text = "The Compose file was reconstructed from the job. Values that the original used \
+        let text = "The Compose file was reconstructed. Review it: values that the original used \
                     in images, ports or paths are now part of its text.";
         found.push(text.to_owned());
     }
     if !matches(&entry.job, &record.fingerprint()) {
-        let text = "The job was edited directly, so it differs from the Compose file. The next \
-                    save of the project discards that edit.";
+        let text = "The app was edited directly, so it differs from the Compose file. The next \
+                    save discards that edit, unless you add it to the file.";
         found.push(text.to_owned());
     }
     for service in variables::unmet(&job, &variables::read(record)?).values() {
         found.push(format!(
             "The variable with the values of {service} was changed directly. The change is not \
-             yet applied to the project: save its environment to apply it."
+             yet applied to the app: save its environment to apply it."
         ));
     }
     Ok(found)

@@ -22,7 +22,8 @@ fn a_stopped_project_survives_garbage_collection_and_a_purge() {
         agent.ok(&["system", "gc"]);
         assert_eq!(shop.get("job/shop")["Stop"], true);
         assert_eq!(shop.get("projects")[0]["IsStopped"], true);
-        assert!(shop.plan(&password("second")).contains("this change starts it"));
+        let plan = shop.ok("PUT", "changes/plan?job=shop", &json!({ "Edit": password("second") }));
+        assert!(plan["Notes"].to_string().contains("this change starts it"));
         act("start");
         shop.await_output("/bin/busybox cat /layer /data/file", "ab");
 

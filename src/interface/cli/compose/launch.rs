@@ -177,7 +177,7 @@ pub(super) async fn bring_up(
         return Ok(0);
     }
     standby::print_notes(&up.client, &up.job).await;
-    summary::print(&up.client, &up.job, &up.plan).await
+    summary::print(&up.client, &up.job, &up.plan, !launch.exposure.domains.is_empty()).await
 }
 
 /// Submits the project. Returns `None` in a dry run. For `reruns`, see [`Choices::caller_reruns`].
@@ -213,8 +213,9 @@ pub(super) async fn submit<'a>(
         keeps_failure: launch.keeps_failure,
         ..api::Request::default()
     };
+    let known = inputs.last.as_ref().map(|it| &it.definition);
     let api::Plan { risks, data, .. } =
-        review(launch, files, &plan, record, &proposal(&plan)).await?;
+        review(launch, files, &plan, record, &proposal(&plan), known).await?;
     if files.is_dry_run() {
         return Ok(None);
     }
@@ -300,7 +301,7 @@ async fn apply(
         None => super::older_agent::deploy(record, plan, &request.edit).await?,
     };
     started.iter().try_for_each(|it| crate::project::report_problems(&it.plan.preview))?;
-    print_warnings(&plan.dry_run.warnings);
+
     Ok((eval_id, started))
 }
 
@@ -311,24 +312,27 @@ async fn review(
     plan: &Plan,
     record: Record<'_>,
     request: &api::Request,
+    last: Option<&Definition>,
 ) -> Result<api::Plan, Failure> {
     let is_read = files.is_dry_run() || change::can_ask() || launch.stop_timeout.is_some();
-    let reviewed = if is_read { record.review(request).await? } else { None }.unwrap_or_default();
-    project::report(&plan.conversion.diagnostics);
+    let mut reviewed =
+        if is_read { record.review(request).await? } else { None }.unwrap_or_default();
+    reviewed.restarts.extend(plan.restarts());
+    project::report(&plan.warnings(last, &request.edit.set_files));
     if !files.is_dry_run() {
         check_placement(plan)?;
         if !launch.is_quiet {
-            print_changes(plan);
+            print_changes(plan, &reviewed);
         }
         return Ok(reviewed);
     }
-    print_changes(plan);
+    print_changes(plan, &reviewed);
     for (name, target) in plan.targets() {
         if target.has_requests() && plan.changes.get(name) == Some(&Change::Unchanged) {
             output::line(format!("Service \"{name}\" has exited, and would run again"));
         }
     }
-    print_warnings(&plan.dry_run.warnings);
+
     check_placement(plan)?;
     output::line("Nothing was changed, because of -dry-run");
     Ok(reviewed)
@@ -481,16 +485,18 @@ async fn node_id(client: &Client, name: &str) -> Result<String, Failure> {
     }
 }
 
-fn print_changes(plan: &Plan) {
+fn print_changes(plan: &Plan, reviewed: &api::Plan) {
     let node = plan.node_name.as_ref().map(|name| format!(" on node {name}")).unwrap_or_default();
-    let rows = plan.changes.iter().map(|(name, change)| row(["", name, change.as_str()]));
+    let rows = plan.changes.iter().map(|(name, change)| match change {
+        Change::Update | Change::Unchanged => {
+            row(["", name, reviewed.effect_on(name, *change == Change::Update)])
+        }
+        Change::Create | Change::Start | Change::Remove => row(["", name, change.as_str()]),
+    });
     let rows = table(&rows.collect::<Vec<_>>());
-    output::line(format!("Project \"{}\"{node}\n{rows}", plan.conversion.job_id));
-}
-
-fn print_warnings(warnings: &str) {
-    if !warnings.is_empty() {
-        output::note(format!("Job Warnings:\n{warnings}\n"));
+    output::line(format!("App \"{}\"{node}\n{rows}", plan.conversion.job_id));
+    for note in plan.notes() {
+        output::note(format!("  {note}"));
     }
 }
 
@@ -516,8 +522,7 @@ fn keeps_orphans(plan: &Plan, before: &[Container]) -> Result<bool, Failure> {
         return Ok(false);
     }
     let (project, names) = (&plan.conversion.job_id, names.join(", "));
-    let problem =
-        format!("Project \"{project}\" has services that are not in these files: {names}");
+    let problem = format!("App \"{project}\" has services that are not in these files: {names}");
     if output::confirm(&format!("{problem}. Remove them? [y/N]")).unwrap_or(false) {
         return Ok(false);
     }

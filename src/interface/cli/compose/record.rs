@@ -130,7 +130,7 @@ impl Inputs {
             return Ok(());
         }
         output::note(format!(
-            "Project \"{}\" comes from {}, not from this directory. Its files stay as version {}.",
+            "App \"{}\" comes from {}, not from this directory. Its files stay as version {}.",
             summary.name,
             describe_source(&definition.source),
             summary.version.number

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use stead_api_client::v1;
 use stead_compose::convert::{Access, PublishedPort};
-use stead_compose::deploy::Plan;
+use stead_compose::deploy::{Change, Plan};
 use stead_model::DesiredStatus;
 use stead_model::exposure::Reach;
 use stead_model::user_namespace::Status;
@@ -29,11 +29,17 @@ const BACKEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The status includes the proxies' own reports, so it has no blocking query.
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Prints the summary. Returns 1 if a route needs a fix.
-pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome {
+/// Prints the summary. Returns 1 if a route needs a fix. Only new parts get a hint.
+pub(super) async fn print(
+    client: &Client,
+    job: &JobRef,
+    plan: &Plan,
+    adds_domain: bool,
+) -> Outcome {
+    let is_first = plan.changes.values().all(|it| *it == Change::Create);
     let status = settled_routes(client, job).await;
-    output::line(format!("Project \"{}\" is up", job.id));
-    warn_about_host_users(client, job).await;
+    output::line(format!("App \"{}\" is up", job.id));
+    print_host_users(client, job, plan).await;
     print_ports(client, job, plan).await;
     let routes = status.as_ref().map(|status| status.routes.as_slice()).unwrap_or_default();
     let mut is_broken = false;
@@ -58,7 +64,8 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
             output::note("hint: stead keeps trying; `stead ingress status` shows the progress");
         }
     }
-    if routes.iter().flat_map(|route| &route.certificates).any(|it| it.source == "local") {
+    let mut certificates = routes.iter().flat_map(|route| &route.certificates);
+    if (is_first || adds_domain) && certificates.any(|it| it.source == "local") {
         output::note(
             "hint: a name that is not public has a certificate from the local CA; browsers need \
              its root, which `stead ingress ca` prints",
@@ -71,7 +78,9 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
     if !urls.is_empty() {
         output::line(format!("\n{}", urls.join("\n")));
     } else if plan.options.domains.is_empty() && routes.is_empty() && !has_problems {
-        output::note("hint: `stead compose up -domain SERVICE=HOST` serves a service on HTTPS");
+        if is_first {
+            output::note("hint: `stead compose up -domain SERVICE=HOST` serves a service on HTTPS");
+        }
     } else if status.is_some_and(|status| !status.enabled) {
         output::note("The domains are not served, because the agent's ingress is off");
         output::note("hint: set `ingress { enabled = true }` in the agent's configuration");
@@ -81,18 +90,20 @@ pub(super) async fn print(client: &Client, job: &JobRef, plan: &Plan) -> Outcome
 }
 
 /// Names the services whose user namespace the node has left out, such as for a file system.
-async fn warn_about_host_users(client: &Client, job: &JobRef) {
+async fn print_host_users(client: &Client, job: &JobRef, plan: &Plan) {
     let allocs = client.find(job.at(v1::job_tasks)).await.unwrap_or_default();
     let mut services: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
     let current = allocs.iter().filter(|alloc| alloc.desired_status == DesiredStatus::Run);
     for (name, state) in current.flat_map(|alloc| &alloc.task_states) {
-        if let Some(Status::Unavailable { reason }) = Status::of(state) {
+        if let Some(Status::Unavailable { reason }) = Status::of(state)
+            && plan.changes.get(name) != Some(&Change::Unchanged)
+        {
             services.entry(reason).or_default().insert(name.as_str());
         }
     }
     for (reason, names) in services {
         let names = Vec::from_iter(names).join("`, `");
-        output::note(format!("warning: `{names}` started without a user namespace: {reason}"));
+        output::note(format!("`{names}` started without a user namespace: {reason}"));
     }
 }
 
@@ -166,7 +177,10 @@ async fn print_ports(client: &Client, job: &JobRef, plan: &Plan) {
     for port in ports {
         let (reach, is_private) = reach(port, node.as_ref());
         let only = stead_model::port_binding::Binding::of(&port.label).unwrap_or_default();
-        if is_private && !port.is_for_route {
+        if is_private
+            && !port.is_for_route
+            && plan.changes.get(&port.service) == Some(&Change::Create)
+        {
             let number = port.host.or_else(|| Some(only.range?.0)).unwrap_or(port.target);
             private.get_or_insert_with(|| (port.service.clone(), number));
         }

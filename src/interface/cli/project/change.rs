@@ -48,15 +48,20 @@ pub(crate) struct Delete {
 
 pub(super) async fn save(record: Record<'_>, edit: Edit, flags: &Flags) -> Outcome {
     let (mut request, format) = (Request { edit, ..Request::default() }, &flags.waiting.format);
-    let plan = match record.review(&request).await? {
-        Some(plan) => plan,
-        None => Plan { preview: record.plan(&request.edit).await?, ..Plan::default() },
+    let plan = if let Some(plan) = record.review(&request).await? {
+        plan
+    } else {
+        let preview = record.plan(&request.edit).await?;
+        let updated = preview.lines.iter().filter(|it| it.effect == Effect::Update);
+        Plan { restarts: updated.map(|it| it.name.clone()).collect(), preview, ..Plan::default() }
     };
     report_problems(&plan.preview)?;
     let text = describe(&record.job.id, &plan);
     if flags.dry_run {
         let mut json = json!(plan.preview);
         json["Risks"] = json!(plan.risks);
+        json["Restarts"] = json!(plan.restarts);
+        json["Notes"] = json!(plan.notes);
         return show::print(
             format,
             &json,
@@ -127,7 +132,7 @@ pub(super) async fn delete(record: Record<'_>, args: &Delete) -> Outcome {
         ("keep", "keep its volumes")
     };
     if !args.yes {
-        confirm(&format!("Delete project \"{name}\", and {effect}? [y/N]"))?;
+        confirm(&format!("Delete app \"{name}\", and {effect}? [y/N]"))?;
     }
     let applied = record.delete(volumes).await?;
     report("warning", &applied.warnings);
@@ -136,7 +141,7 @@ pub(super) async fn delete(record: Record<'_>, args: &Delete) -> Outcome {
     } else {
         ""
     };
-    show::print(&args.format, &json!(applied), format!("Deleted project \"{name}\"{rest}"))
+    show::print(&args.format, &json!(applied), format!("Deleted app \"{name}\"{rest}"))
 }
 
 async fn finish(
@@ -155,7 +160,7 @@ async fn finish(
         (false, false) => Box::pin(await_up(record, applied, started)).await.map(|()| "up")?,
     };
     drop(diversion);
-    let text = format!("Project \"{}\" is {state}, at version {}", record.job.id, applied.version);
+    let text = format!("App \"{}\" is {state}, at version {}", record.job.id, applied.version);
     show::print(&waiting.format, &json!(applied), text)
 }
 
@@ -169,13 +174,12 @@ fn report(level: &str, problems: &[Problem]) {
     }
 }
 
-pub(crate) fn describe(name: &str, Plan { preview, new_code, data, target, .. }: &Plan) -> String {
+pub(crate) fn describe(name: &str, plan: &Plan) -> String {
+    let Plan { preview, data, target, notes, .. } = plan;
     let rows = preview.lines.iter().map(|it| {
-        let is_new = it.subject == Subject::Service
-            && it.effect != Effect::Create
-            && new_code.contains(&it.name);
-        let effect = if is_new {
-            "update, with new code".to_owned()
+        let stays = matches!(it.effect, Effect::Update | Effect::Unchanged);
+        let effect = if stays && it.subject == Subject::Service {
+            plan.effect_on(&it.name, it.effect == Effect::Update).to_owned()
         } else {
             format::scalar(&json!(it.effect))
         };
@@ -184,5 +188,6 @@ pub(crate) fn describe(name: &str, Plan { preview, new_code, data, target, .. }:
     let copies =
         data.iter().filter(|_| target.is_none()).map(|it| row(["", "data", it, "snapshot"]));
     let node = preview.node_name.as_ref().map(|it| format!(" on node {it}")).unwrap_or_default();
-    format!("Project \"{name}\"{node}\n{}", table(&rows.chain(copies).collect::<Vec<_>>()))
+    let text = format!("App \"{name}\"{node}\n{}", table(&rows.chain(copies).collect::<Vec<_>>()));
+    notes.iter().fold(text, |text, note| text + "\n  " + note)
 }

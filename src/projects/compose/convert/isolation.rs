@@ -30,13 +30,12 @@ pub(super) fn group_meta(project: &Project, service: &Service) -> Option<(String
 pub(super) fn report(cx: &mut Context<'_>) {
     let project = cx.project;
     if choice(project).is_none() {
-        let message =
-            "this project is not isolated: other containers can reach its unpublished ports";
+        let message = "this app is not isolated: other containers can reach its unpublished ports";
         cx.warn(&Location::default(), message, CLOSE_HINT);
     }
     if choice(project) != Some(true) {
         for network in project.networks.values().filter(|network| network.internal) {
-            let message = "`internal` has no effect in a project that is not isolated";
+            let message = "`internal` has no effect in an app that is not isolated";
             cx.warn(&network.location, message, "set `x-stead-isolate: true` at the top level");
         }
     }

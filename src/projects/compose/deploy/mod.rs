@@ -23,6 +23,7 @@ pub mod networks;
 mod node;
 pub mod one_off;
 mod plan;
+mod remarks;
 mod remembered;
 mod routes;
 mod safeguards;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use stead_api_client::v1;
 use stead_model::endpoint::{ENDPOINT_META, Planned};
 use stead_model::reason::{Refusal, WarningKind};
-use stead_model::{Job, grant, image_pin, job_meta};
+use stead_model::{Job, job_meta};
 use stead_view::{JobPlan, WriteResult};
 
 use super::api::{Adapter, Namespace, failed_to, unexpected};
@@ -17,10 +17,12 @@ use super::remembered::{decode_job, options_of, read_job, record_directory};
 use super::starts::{Starts, Target};
 use super::variables::{self, Stored, Write};
 use super::{
-    Api, ApiError, Change, Choices, Error, Request, groups, routes, safeguards, user_namespace,
+    Api, ApiError, Change, Choices, Error, Request, groups, remarks, routes, safeguards,
+    user_namespace,
 };
 use crate::convert::{Conversion, Domain, Options, variable_prefix};
 use crate::diagnostic::inline_hint;
+use crate::record::UserNamespaces;
 use crate::{Diagnostic, Loaded, Location, Project, convert};
 
 /// The changes that bring a project up. Nothing is changed until [`Plan::apply`].
@@ -45,6 +47,7 @@ pub struct Plan {
     unencrypted: BTreeSet<String>,
     pub(super) writes: Vec<Write>,
     pub(super) diff: Diff,
+    pub(super) notes: Vec<String>,
 }
 
 /// Plans an `up`. Fails if the job's name is taken by a job that is not a project.
@@ -137,7 +140,7 @@ async fn derive<A: Api>(
     let untouched = groups::merge(&mut job, &stored, project, request, choices)?;
     super::isolation::constrain(&mut job, project);
     let new = decode_job(&job).unwrap_or_default();
-    let exemptions = user_namespace::review(project, &new, support.as_ref())?;
+    let notes = new_notes(&new, old, support.as_ref())?;
     record_directory(&mut job, &stored, request.directory.as_deref());
     record_meta(&mut job, choices);
     let mut writes = writes(&conversion, variables, &untouched);
@@ -151,7 +154,7 @@ async fn derive<A: Api>(
     routes::check(&api, &dry_run, &project.name, request).await?;
 
     conversion.diagnostics.splice(..0, loaded.diagnostics.clone());
-    conversion.diagnostics.extend([exemptions, warnings(&new, old, &options)].concat());
+    conversion.diagnostics.extend(warnings(&new, old, &options));
     let mut changes = groups::changes(&job, old, &dry_run, &diff);
     let allocs = api.get(v1::job_tasks(&project.name), &[404], "list the allocations").await?;
     let (allocs, stored) = (&allocs.unwrap_or_default(), &stored);
@@ -173,6 +176,7 @@ async fn derive<A: Api>(
         unencrypted,
         writes,
         diff,
+        notes,
     })
 }
 
@@ -301,26 +305,25 @@ fn check_warnings(dry_run: &JobPlan) -> Result<(), Error> {
         return Ok(());
     }
     // Each line has its own hint.
-    Err(Error::refused(fatal.join("\n"), "nothing was changed"))
+    Err(Error::refused(remarks::in_compose_terms(&fatal.join("\n")), "nothing was changed"))
+}
+
+/// Returns the notes that the `stored` job did not have. Fails if a service could not start.
+fn new_notes(
+    job: &Job,
+    stored: Option<&Job>,
+    support: Option<&UserNamespaces>,
+) -> Result<Vec<String>, Error> {
+    let mut notes = user_namespace::review(job, support)?;
+    let Some(stored) = stored else { return Ok([remarks::privileges(job), notes].concat()) };
+    let known = user_namespace::review(stored, support).unwrap_or_default();
+    notes.retain(|it| !known.contains(it));
+    Ok(notes)
 }
 
 fn warnings(job: &Job, stored: Option<&Job>, options: &Options) -> Vec<Diagnostic> {
     let warning = |message: String| Diagnostic::warning(&Location::default(), message);
     let mut found = stored.map(|stored| safeguards::warnings(job, stored)).unwrap_or_default();
-    // Later additions are among the risks of their change.
-    let is_new = stored.is_none() && !job.id.contains(stead_model::project::ONE_OFF_INFIX);
-    for (group, task) in image_pin::tasks(job).filter(|_| is_new) {
-        let mut all: Vec<_> = grant::privileges(task).into_keys().collect();
-        if group.network_mode() == "host" && grant::needs_raw_sockets(job, group, task) {
-            all.push("Docker's default of NET_RAW in the host's network".to_owned());
-        }
-        if !all.is_empty() {
-            let message = format!("`{}` requests {}", task.name, all.join(", "));
-            found.push(
-                warning(message).with_hint("run only an image that you trust with that access"),
-            );
-        }
-    }
     if options.node.is_none() {
         let message = "the token cannot list nodes, so the project is not tied to one; services on \
                        different nodes do not reach each other by name";
@@ -407,9 +410,7 @@ impl Plan {
         task["Config"]["image"] = json!(image);
         task["Meta"][job_meta::FROM_META] = json!(from);
         self.changes.insert(service.to_owned(), Change::Update);
-        let outdated = format!("task {service:?} keeps the image");
-        let kept = self.dry_run.warnings.lines().filter(|line| !line.contains(&outdated));
-        self.dry_run.warnings = kept.collect::<Vec<_>>().join("\n");
+        self.targets.entry(service.to_owned()).or_default().is_replaced = true;
         true
     }
 

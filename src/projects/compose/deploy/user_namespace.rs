@@ -14,7 +14,7 @@ use super::groups::tasks;
 use crate::convert::user_namespace::{DEFAULT_META, KEY, choice};
 use crate::project::Extension;
 use crate::record::UserNamespaces;
-use crate::{Diagnostic, Location, Project, calls};
+use crate::{Project, calls};
 
 /// Returns `None` if the server predates user namespaces.
 pub(super) async fn read(
@@ -68,15 +68,11 @@ pub(super) fn has_exempt_peer(job: &Job, service: &str) -> bool {
     matches!(found, Some(Exemption::Peer(_)))
 }
 
-/// Returns a warning for each cause of a missing namespace. Fails if a service could not start.
-pub(super) fn review(
-    project: &Project,
-    job: &Job,
-    support: Option<&UserNamespaces>,
-) -> Result<Vec<Diagnostic>, Error> {
+/// Returns a note for each cause of a missing namespace. Fails if a service could not start.
+pub(super) fn review(job: &Job, support: Option<&UserNamespaces>) -> Result<Vec<String>, Error> {
     let obstacle = support
         .map_or(Some("the server has an older version of stead"), |it| it.obstacle.as_deref());
-    let (mut found, top, mut is_wanted) = (Vec::new(), Location::default(), false);
+    let (mut found, mut is_wanted) = (Vec::new(), false);
     for group in &job.task_groups {
         for task in &group.tasks {
             let name = &task.name;
@@ -88,18 +84,14 @@ pub(super) fn review(
                     ));
                 }
                 (Decision::Exempt(reason), None) => {
-                    let location = project.service(name).map_or(&top, |it| &it.location);
-                    let message =
-                        format!("`{name}` runs without a user namespace, because {reason}");
-                    found.push(Diagnostic::warning(location, message));
+                    found.push(format!("`{name}` runs without a user namespace, because {reason}"));
                 }
                 (decision, _) => is_wanted |= decision != Decision::Off,
             }
         }
     }
     if let Some(cause) = obstacle.filter(|_| is_wanted) {
-        let message = format!("the project runs without a user namespace, because {cause}");
-        found.push(Diagnostic::warning(&top, message));
+        found.push(format!("the app runs without a user namespace, because {cause}"));
     }
     Ok(found)
 }
@@ -111,17 +103,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_older_server_or_node_gives_a_warning_or_a_refusal() {
+    fn an_older_server_or_node_gives_a_note_or_a_refusal() {
         let task = json!({"Name": "a", "Driver": "docker", "Config": {"image": "a"}});
         let group = json!({"Name": "a", "Networks": [{"Mode": "bridge"}], "Tasks": [task]});
         let older = UserNamespaces { is_default: true, obstacle: Some("it is older".to_owned()) };
         for support in [None, Some(&older)] {
-            let warnings = ["off", "auto", "required"].map(|setting| {
+            let notes = ["off", "auto", "required"].map(|setting| {
                 let job = json!({"ID": "p", "Meta": {META: setting}, "TaskGroups": [group]});
                 let job = crate::deploy::remembered::decode_job(&job).unwrap();
-                review(&Project::default(), &job, support).ok().map(|it| it.len())
+                review(&job, support).ok().map(|it| it.len())
             });
-            assert_eq!(warnings, [Some(0), Some(1), None]);
+            assert_eq!(notes, [Some(0), Some(1), None]);
         }
     }
 }

@@ -354,6 +354,7 @@ impl Plan {
         for found in &plan.conversion.diagnostics {
             crate::output::note(found.to_string());
         }
+        plan.notes().iter().for_each(|it| crate::output::note(format!("  {it}")));
         self.jobs.extend(plan.job());
         let listening = host_ports::find(cx, source, self).await;
         let (mut private, mut decided) = (BTreeSet::new(), BTreeSet::new());

@@ -169,7 +169,7 @@ impl<'a> Proposal<'a> {
                 (notice(Tone::Warning, "Nothing was applied", &html! { p { (cause) " This is the new plan." } }))
             }
             @if plan.preview.errors.is_empty() { (plan::risks(&plan.risks)) (plan::code_and_data(plan)) }
-            (plan::beside_editor(title, &plan.preview, &apply, editors))
+            (plan::beside_editor(title, plan, &apply, editors))
         }
     }
 }

@@ -11,23 +11,25 @@ use super::{domains, nanos};
 use crate::html::{Problem, Tone, card, format, notice, problems};
 use crate::pages::jobs::placement::prose;
 
-/// Returns the errors of a plan, or else its lines, warnings and addresses. `apply` is the button.
+/// Returns the errors of a plan, or else its warnings, lines and addresses. `apply` is the button.
 pub(crate) fn render(title: &str, preview: &Preview, apply: &Markup) -> Markup {
-    beside_editor(title, preview, apply, &[])
+    beside_editor(title, &Plan { preview: preview.clone(), ..Plan::default() }, apply, &[])
 }
 
 /// Like [`render`]. `editors` has the path and the field name of each file that the form edits.
 pub(super) fn beside_editor(
     title: &str,
-    preview: &Preview,
+    plan: &Plan,
     apply: &Markup,
     editors: &[(&str, &'static str)],
 ) -> Markup {
+    let preview = &plan.preview;
     if !preview.errors.is_empty() {
         return list(Tone::Bad, &preview.errors, editors);
     }
     let is_shown = |it: &&Line| it.effect != Effect::Unchanged || it.subject == Subject::Service;
     html! {
+        @if !preview.warnings.is_empty() { (list(Tone::Warning, &preview.warnings, editors)) }
         section.card.plan-summary {
             header {
                 h2 {
@@ -38,9 +40,11 @@ pub(super) fn beside_editor(
                 }
                 (apply)
             }
-            ul.rows { @for one in preview.lines.iter().filter(is_shown) { (line(one)) } }
+            ul.rows {
+                @for one in preview.lines.iter().filter(is_shown) { (row(one, plan)) }
+                @for note in &plan.notes { li { span { (prose(&format::capitalize(note))) } } }
+            }
         }
-        @if !preview.warnings.is_empty() { (list(Tone::Warning, &preview.warnings, editors)) }
         @if !preview.addresses.is_empty() {
             (card("Access", &html! {
                 ul.rows {
@@ -96,6 +100,10 @@ pub(super) fn code_and_data(plan: &Plan) -> Markup {
 
 /// Returns an item of a `ul.rows` in a `.plan-summary`.
 pub(super) fn line(line: &Line) -> Markup {
+    row(line, &Plan::default())
+}
+
+fn row(line: &Line, plan: &Plan) -> Markup {
     let (subject, name) = match line.subject {
         Subject::Service => ("Service", line.name.clone()),
         Subject::File => ("File", line.name.clone()),
@@ -108,6 +116,12 @@ pub(super) fn line(line: &Line) -> Markup {
     let (tone, effect) = match line.effect {
         Effect::Create => (Tone::Good, "add"),
         Effect::Start => (Tone::Good, "start"),
+        Effect::Update if line.subject == Subject::Service => {
+            (Tone::Warning, plan.effect_on(&line.name, true))
+        }
+        Effect::Unchanged if line.subject == Subject::Service => {
+            (Tone::Neutral, plan.effect_on(&line.name, false))
+        }
         Effect::Update => (Tone::Warning, "update"),
         Effect::Delete if line.subject == Subject::Volume => (Tone::Bad, "no longer used"),
         Effect::Delete => (Tone::Bad, "delete"),
