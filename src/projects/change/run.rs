@@ -245,7 +245,7 @@ impl Run<'_> {
             _ if verdict::is_superseded(&store.0.state(), journal) => {
                 journal.conclude(Status::Superseded, NOT_VERIFIED)
             }
-            Ok(()) => journal.conclude(Status::Applied, "the job is healthy"),
+            Ok(()) => journal.conclude(Status::Applied, "the services are healthy"),
             Err(error) if journal.rolls_back || error.kind == ErrorKind::Unavailable => {
                 return Err(error);
             }

@@ -138,7 +138,7 @@ fn check_external_volumes(agent: &Agent) {
     let spec =
         agent.job("old.hcl", "type = \"host\"\nname = \"data_old\"\nplugin_id = \"local\"\n");
     succeeds(agent, &format!("volume create {spec}"), &[]);
-    succeeds(agent, "compose up -f data.yaml -p data", &["app-1: Completed"]);
+    succeeds(agent, "compose up -f data.yaml -p data", &["app-1 Exited"]);
     let parts = ["Deleted volume data_new", "Kept volume data_old"];
     succeeds(agent, "compose down -p data -volumes", &parts);
 }
@@ -212,7 +212,7 @@ fn a_project_is_created_changed_inspected_and_removed() {
         agent.job(".env", "WORD=apple\n");
         succeeds(agent, "compose up -dry-run", &["init create web create"]);
         succeeds(agent, "compose ps", &["not running"]);
-        let parts = ["debug create", "init-1: Completed", "web-1: Ready", "-public web:8080"];
+        let parts = ["debug create", "init-1 Exited", "web-1 Started", "-public web:8080"];
         succeeds(agent, "compose --profile debug up -d", &parts);
         await_page(&lab.neighbour, &private, "apple");
         assert_eq!(page(&lab.internet, &public), None);

@@ -325,7 +325,7 @@ fn containers_get_their_values_files_ports_and_limits() {
         std::fs::write(&archive, busybox_archive(&json!({"Volumes": {"/cache": {}}}))).unwrap();
         assert!(node.agent.as_root(&["image", "load", archive.to_str().unwrap()]).status.success());
         let output = up(node, "app", APP, &env(1), &["-public", "8081"]);
-        let warns = |name: &str| output.contains(&format!("{name}-1: The image keeps data in"));
+        let warns = |name: &str| output.contains(&format!("{name}-1 The image keeps data in"));
         assert!(warns("side") && !warns("app"), "{output}");
         let run = |script: &str| exec(node, "app", "app", script);
         for (script, expected) in [

@@ -57,7 +57,7 @@ pub(crate) async fn wait(record: Record<'_>, services: &BTreeSet<String>) -> Res
                         it.name
                     );
                     return Err(Failure::new(text)
-                        .hint(format!("`stead compose -p {} logs` shows its output", job.id)));
+                        .hint(format!("`stead app logs {}` shows its output", job.id)));
                 }
             }
             is_steady &= now.0 >= *time;

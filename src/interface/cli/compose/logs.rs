@@ -335,7 +335,7 @@ impl<'a> Printer<'a> {
 }
 
 /// Returns up to `count` lines from the end of a task's output. A failed request gives none.
-pub(super) async fn last_lines(
+pub(crate) async fn last_lines(
     client: &Client,
     alloc: &str,
     task: &str,

@@ -30,12 +30,13 @@ use crate::{alloc_failures, format, monitor, output};
 
 const CONTEXT: &str = "Error reading the project's status";
 /// Idle time before health checks are polled, because a failing check produces no event.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Lines of each output stream that are shown for a failing service.
-const LOG_LINES: usize = 10;
+pub(crate) const LOG_LINES: usize = 10;
 /// Types of the task events that are not printed.
-const ROUTINE_EVENTS: [&str; 8] = [
+const ROUTINE_EVENTS: [&str; 9] = [
     "Created",
+    "Started",
     "Received",
     "Task Setup",
     "Restarting",
@@ -135,7 +136,7 @@ async fn report_old_instances(client: &Client, job: &JobRef, version: i64) {
 }
 
 /// Waits for the evaluation, and fails unless it placed every allocation.
-async fn placed(client: &Client, job: &JobRef, id: &str) -> Result<Evaluation, Failure> {
+pub(crate) async fn placed(client: &Client, job: &JobRef, id: &str) -> Result<Evaluation, Failure> {
     let (mut id, mut index) = (id.to_owned(), 0);
     loop {
         let eval =
@@ -149,7 +150,7 @@ async fn placed(client: &Client, job: &JobRef, id: &str) -> Result<Evaluation, F
             EvalStatus::Complete
                 if !eval.blocked_eval.is_empty() && monitor::waits_for_stopping_alloc(&eval) =>
             {
-                output::line("Waiting for a stopping allocation to release its port");
+                output::line("Waiting for a stopping container to release its port");
                 (id, index) = (eval.blocked_eval, 0);
             }
             EvalStatus::Complete | EvalStatus::Canceled => {
@@ -170,11 +171,19 @@ pub(crate) fn unplaced(groups: &BTreeMap<String, stead_model::AllocMetric>) -> F
     if hints.is_empty() { failure } else { failure.hint(hints.join("\nhint: ")) }
 }
 
+/// Describes a deployment that has ended without success.
+pub(crate) fn not_up(deployment: &Deployment) -> &'static str {
+    if deployment.status() == DeploymentStatus::Cancelled {
+        "The services did not come up: another command has changed or stopped the app"
+    } else {
+        "The services did not come up healthy"
+    }
+}
+
 fn deployment_failure(deployment: &Deployment) -> Option<Failure> {
     matches!(deployment.status(), DeploymentStatus::Failed | DeploymentStatus::Cancelled).then(
         || {
-            let id = format::id(&deployment.id, false);
-            Failure::new(format!("Deployment \"{id}\": {}", deployment.status_description)).hint(
+            Failure::new(not_up(deployment)).hint(
                 "`stead compose ps -a` shows the services, and `stead compose logs` their output",
             )
         },
@@ -216,7 +225,7 @@ impl<'a> Reporter<'a> {
 
     /// Returns whether the line is new.
     fn print(&mut self, alloc: &Allocation, task: &str, text: &str) -> bool {
-        let line = format!("{}: {text}", instance_name(alloc, task));
+        let line = format!(" Container {} {text}", container_name(self.up, alloc, task));
         let is_new = self.printed.insert((alloc.id.clone(), line.clone()));
         if is_new && !self.up.launch.is_quiet {
             output::line(line);
@@ -317,11 +326,7 @@ impl<'a> Reporter<'a> {
             && health != Some(Health::Starting)
             && container.is_none_or(|it| it.hook.is_none() && !sleep::is_sleeping(it));
         if is_up && !launch.choices.no_start {
-            let has_exited = state.state() == TaskStatus::Dead;
-            if is_changed {
-                self.print(alloc, task, if has_exited { "Completed" } else { "Ready" });
-            }
-            if has_exited {
+            if state.state() == TaskStatus::Dead {
                 self.faults.add_completed(task, &instance.name);
                 self.status(instance, "Exited");
             } else if launch.needs_health
@@ -376,8 +381,9 @@ impl<'a> Reporter<'a> {
                 }
             } else if self.is_recent(alloc, event) && !ROUTINE_EVENTS.contains(&event.kind.as_str())
             {
-                let text = if event.kind == "Started" { "Started" } else { &event.display_message };
-                self.print(alloc, task, text);
+                let text =
+                    event.display_message.replace("previous allocation", "previous container");
+                self.print(alloc, task, &text);
             }
         }
         let name = instance_name(alloc, task);

@@ -51,7 +51,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
-    const CONTEXT: &str = "Error updating the job";
+    const CONTEXT: &str = "Error updating the images";
     let client = connection.client();
     let job = resolve::job(&client, &args.job).await?;
     if args.rollback {
@@ -71,7 +71,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let is_quiet = args.format.is_given();
     for change in run.changes.iter().filter(|_| !is_quiet && !args.rollback) {
         let (from, to) = (short_image(&change.from), short_image(&change.to));
-        output::line(format!("Task \"{}\": {from} => {to}", change.task));
+        output::line(format!("{}: {from} => {to}", change.task));
     }
     if !args.detach {
         run = follow(&client, run, is_quiet).await?;
@@ -82,7 +82,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let has_succeeded = [wanted, UpdateRun::RUNNING].contains(&run.status.as_str());
     args.format.print(json!(run), |run: UpdateRun| {
         if run.changes.is_empty() {
-            return format!("The images of job \"{}\" are current", run.job_id);
+            return format!("The images of \"{}\" are current", run.job_id);
         }
         format!("Update {}: {}", run.status.replace('-', " "), run.explanation)
     })?;

@@ -1,19 +1,23 @@
 //! Waits for the services after a change of their project.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use stead_api_client::v1;
 use stead_compose::record::Applied;
 use stead_model::container::{Container, Health, State};
 use stead_model::fault::keeps_crashing;
 use stead_sys::clock;
+use stead_view::status::{CheckStatus, DeploymentStatus};
 
 use super::Record;
+use crate::alloc::checks;
 use crate::change::steady::nanos;
-use crate::compose::{check_routes, find_containers};
+use crate::compose::progress::{CHECK_INTERVAL, LOG_LINES, not_up, placed};
+use crate::compose::{check_routes, find_containers, last_lines};
 use crate::exit::Failure;
 use crate::job::{failover, standby};
-use crate::monitor;
+use crate::output;
 
 const PLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -31,16 +35,20 @@ pub(crate) async fn up(record: Record<'_>, applied: &Applied) -> Result<(), Fail
         let id = &applied.eval_id;
         let copies = standby::of_job(record.client, record.job).await;
         if !id.is_empty()
-            && monitor::evaluation(record.client, id, false).await? != 0
+            && let Err(failure) = Box::pin(deployment(record, id)).await
             && !Box::pin(failover::await_automatic(record.client, record.job, &copies)).await?
         {
-            return Err(failure(record, "The services did not come up"));
+            return Err(failure);
         }
         until(record, is_up).await
     };
+    let mut printed = BTreeSet::new();
     let crashed = async {
         let (mut first, mut failing) = (BTreeMap::new(), None);
         let mut is_looping = |it: &Container| {
+            if it.job_version >= applied.job_version {
+                print_state(&mut printed, it);
+            }
             let restarts =
                 it.restarts.saturating_sub(*first.entry(it.id.clone()).or_insert(it.restarts));
             let since =
@@ -60,11 +68,80 @@ pub(crate) async fn up(record: Record<'_>, applied: &Applied) -> Result<(), Fail
             tokio::time::sleep(PLACEMENT_INTERVAL).await;
         }
     };
-    tokio::select! {
-        result = deployed => result?,
-        failure = crashed => return Err(failure),
+    let result = tokio::select! {
+        result = deployed => result,
+        failure = crashed => Err(failure),
+    };
+    for it in containers(record).await {
+        print_state(&mut printed, &it);
+        if result.is_err() && is_up(&it) != Ok(true) {
+            let lines = last_lines(record.client, &it.alloc_id, &it.service, LOG_LINES);
+            for line in tokio::time::timeout(CHECK_INTERVAL, lines).await.unwrap_or_default() {
+                output::note(format!("{} | {line}", it.name));
+            }
+        }
     }
+    result?;
     check_routes(record.client, record.job).await
+}
+
+async fn containers(record: Record<'_>) -> Vec<Container> {
+    record.client.find(record.job.at(v1::job_containers)).await.unwrap_or_default()
+}
+
+/// Waits for the deployment of an evaluation, and prints the health checks that delay it.
+async fn deployment(record: Record<'_>, eval_id: &str) -> Result<(), Failure> {
+    let Record { client, job } = record;
+    let id = placed(client, job, eval_id).await?.deployment_id;
+    if id.is_empty() {
+        return Ok(());
+    }
+    let (call, mut index, mut printed) =
+        (v1::deployment(&id).namespace(&job.namespace), 0, BTreeSet::new());
+    loop {
+        let read = client.watch(call.clone(), &mut index, "Error reading the app's status");
+        if let Ok(found) = tokio::time::timeout(CHECK_INTERVAL, read).await {
+            let found = found?;
+            match found.status() {
+                DeploymentStatus::Successful => return Ok(()),
+                DeploymentStatus::Failed | DeploymentStatus::Cancelled => {
+                    return Err(failure(record, not_up(&found)));
+                }
+                _ => continue,
+            }
+        }
+        for it in containers(record).await.iter().filter(|it| it.state == State::Running) {
+            for check in checks::fetch_within(client, &it.alloc_id, CHECK_INTERVAL).await.values() {
+                if check.status() == CheckStatus::Failure
+                    && (check.task.is_empty() || check.task == it.service)
+                {
+                    let cause = check.output.lines().next().unwrap_or_default();
+                    print(&mut printed, it, &format!("The health check does not pass: {cause}"));
+                }
+            }
+        }
+    }
+}
+
+/// Prints a line like those of `compose up`, once.
+fn print(printed: &mut BTreeSet<String>, container: &Container, text: &str) {
+    let line = format!(" Container {} {text}", container.name);
+    if !container.is_leaving && printed.insert(line.clone()) {
+        output::line(line);
+    }
+}
+
+fn print_state(printed: &mut BTreeSet<String>, it: &Container) {
+    let text = match (it.state, it.health) {
+        _ if it.failed => &format!("Error {}", it.message),
+        (State::Restarting, _) => &format!("Restarting {}", it.message),
+        (State::Created | State::Waking, _) => "Starting",
+        (State::Running, Some(Health::Healthy)) => "Healthy",
+        (State::Running, Some(Health::Unhealthy)) => "Unhealthy",
+        (State::Running, _) => "Running",
+        _ => return,
+    };
+    print(printed, it, text);
 }
 
 fn is_up(container: &Container) -> Result<bool, String> {
@@ -102,7 +179,7 @@ async fn until(
 fn failure(record: Record<'_>, text: &str) -> Failure {
     let name = &record.job.id;
     Failure::new(text).hint(format!(
-        "`stead compose -p {name} logs` shows the output, and `stead undo {name}` returns to \
+        "`stead app logs {name}` shows the output, and `stead app undo {name}` returns to \
          the previous version"
     ))
 }
