@@ -61,3 +61,10 @@ postgres_image() {
   postgres_files
   image postgres:17-alpine "$(<db.json)" db
 }
+
+# Runs a command, with its output in the file `said`. Fails on a warning or on one of Nomad's terms.
+quiet() {
+  "$@" 2>&1 | tee said
+  # No registry is reachable here.
+  ! grep -v 'failed to select the newest version' said | grep -iwE 'warnings?|job|task|allocation|evaluation|deployment'
+}

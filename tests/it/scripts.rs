@@ -93,6 +93,16 @@ fn catalog_media_is_backed_up_only_on_request() {
 }
 
 #[test]
+fn catalog_apps_get_no_needless_warning() {
+    catalog("quiet-entries");
+}
+
+#[test]
+fn catalog_of_usual_files_warns_once_and_names_restarts() {
+    catalog("quiet-files");
+}
+
+#[test]
 fn catalog_indexes_need_a_review() {
     catalog("indexes");
 }
