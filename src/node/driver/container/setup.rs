@@ -558,7 +558,11 @@ impl Stage {
                 .and_then(|fd| self.add(&fd, &mount.target, access, mount.propagation))
                 .map_err(failed_to(format!("mount {}", source.display())))
                 .map_err(|reason| {
-                    let hint = "; hint: create the file with a `template` or an `artifact`";
+                    let hint = if matches!(mount.source, Source::Host(_)) {
+                        "; hint: create the file on the node, or correct the path"
+                    } else {
+                        "; hint: create the file with a `template` or an `artifact`"
+                    };
                     if is_file { reason + hint } else { reason }
                 })?;
             if mount.source == Source::Shared(PathBuf::new()) {
