@@ -8,13 +8,13 @@ use sha2::{Digest as _, Sha256};
 use stead_api_client::v1;
 use stead_change::Part;
 use stead_compose::record::{Definition, Edit, Effect, Problem, Settings, Source, View};
-use stead_compose::{Loaded, Project, calls, deploy};
+use stead_compose::{Loaded, Project, deploy};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::Items;
 use stead_model::acl::Secret;
 use stead_model::project::{GIT_DATA_SUFFIX, GIT_FILES_SUFFIX};
-use stead_plan::api::Started;
+use stead_plan::api::{self, Started};
 use stead_project::CallerApi;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::cpu_bound;
@@ -297,9 +297,14 @@ async fn prune(run: &Run<'_>, target: &Target, prefix: String, current: &str) ->
 }
 
 async fn plan(run: &mut Run<'_>, edit: &Edit) -> NodeApiResult<()> {
-    let preview = run.api()?.send(calls::plan_project(&run.record.name).body(edit)).await?;
+    let request = api::Request { edit: edit.clone(), ..api::Request::default() };
+    let call = api::plan_change().with("job", &run.record.name).body(&request);
+    let api::Plan { risks, preview, notes, restarts, .. } = run.api()?.send(call).await?;
     if !preview.errors.is_empty() {
         return Err(invalid(preview.errors.iter().map(describe).collect::<Vec<_>>().join("\n")));
+    }
+    for risk in &risks {
+        run.output(&format!("Warning: {risk}")).await;
     }
     for problem in &preview.warnings {
         run.output(&format!("Warning: {}", describe(problem))).await;
@@ -309,6 +314,12 @@ async fn plan(run: &mut Run<'_>, edit: &Edit) -> NodeApiResult<()> {
             let subject = format!("{:?}", line.subject).to_lowercase();
             run.output(&format!("{:?} {subject} {}", line.effect, line.name)).await;
         }
+    }
+    for name in &restarts {
+        run.output(&format!("Restart service {name}")).await;
+    }
+    for note in &notes {
+        run.output(note).await;
     }
     Ok(())
 }
