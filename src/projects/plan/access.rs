@@ -1,18 +1,18 @@
-//! Gives an older version of an app today's routes, logins and public ports.
+//! Gives an older version of an app today's routes, logins and public ports, and switches logins.
 //!
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
 use serde_json::json;
-use stead_compose::catalog::{LOGIN_KEY, LOGIN_VALUE, follow_domain};
+use stead_compose::catalog::{GIT_LOGINS_VALUE, LOGIN_KEY, LOGIN_VALUE, follow_domain};
 use stead_compose::convert::{DOMAINS_META, Domain, Options};
 use stead_compose::deploy::{Exposure, openings};
-use stead_compose::record::Definition;
+use stead_compose::record::{Definition, Edit, Source};
 use stead_compose::{Project, stored};
 use stead_model::exposure::{LOOPBACK_NETWORK, PRIVATE_NETWORK};
 use stead_model::job_meta::PUBLIC_META;
-use stead_model::{Job, Port, Service as Block, TaskGroup};
+use stead_model::{Items, Job, Port, Service as Block, TaskGroup};
 
 use crate::ports::{self, Reach};
 use crate::service::Service;
@@ -179,10 +179,10 @@ fn add_port(group: &mut TaskGroup, today: &TaskGroup, label: &str) {
 /// Gives an older definition today's domains, public ports and `x-stead-login`, for the services
 /// that it has. Its labels stay, so the job that is derived from it still needs [`keep`].
 pub fn keep_definition(today: &Definition, old: &mut Definition) {
-    let load = |it: &Definition| Some(stored::load("app", it).ok()?.project);
     let before = old.clone();
-    if let Some(value) = today.values.0.get(LOGIN_VALUE) {
-        old.values.0.insert(LOGIN_VALUE.to_owned(), value.clone());
+    old.values.0.remove(GIT_LOGINS_VALUE);
+    for name in [LOGIN_VALUE, GIT_LOGINS_VALUE] {
+        old.values.0.extend(today.values.0.get(name).map(|it| (name.to_owned(), it.clone())));
     }
     let Some(project) = load(old) else { return };
     let jobs = stored::draft("app", today).zip(stored::draft("app", old));
@@ -229,6 +229,71 @@ pub fn keep_definition(today: &Definition, old: &mut Definition) {
     }
 }
 
+fn load(definition: &Definition) -> Option<Project> {
+    Some(stored::load("app", definition).ok()?.project)
+}
+
+/// Returns the edit that turns the login of one service on or off, and that of no other service with
+/// a route. `None` if a label decides the login, or a file that is only a copy.
+#[doc(hidden)]
+pub fn switch_login(definition: &Definition, service: &str, is_on: bool) -> Option<Edit> {
+    let (project, wanted) = (load(definition)?, is_on.to_string());
+    let own = project.service(service)?;
+    if own
+        .labels
+        .iter()
+        .chain(&own.deploy.labels)
+        .any(|it| it.0.eq_ignore_ascii_case("ingress.login"))
+    {
+        return None;
+    }
+    // A login that names policies is on already, and must not admit more people.
+    if is_on == (login(&project, Some(service))? != "false") {
+        return Some(Edit::default());
+    }
+    let domains: Vec<Domain> = definition.domains.iter().filter_map(|it| it.parse().ok()).collect();
+    login_edits(definition, service, is_on).into_iter().find(|edit| {
+        let mut changed = definition.clone();
+        changed.values.0.extend(edit.set_values.0.clone());
+        changed.files.0.extend(edit.set_files.0.clone());
+        let Some(changed) = load(&changed) else { return false };
+        project.services.iter().all(|it| {
+            let [old, new] = [&project, &changed].map(|all| login(all, Some(&it.name)));
+            let may_have_route = domains.iter().any(|domain| domain.service == it.name)
+                || !it.labels.is_empty()
+                || !it.deploy.labels.is_empty();
+            if it.name == service {
+                new.as_ref() == Some(&wanted)
+            } else {
+                old == new || !may_have_route
+            }
+        })
+    })
+}
+
+/// Returns the edits that may switch the login of a service, in order of preference.
+fn login_edits(definition: &Definition, service: &str, is_on: bool) -> Vec<Edit> {
+    let one = |name: &str, text: String| Items([(name.to_owned(), text)].into());
+    let value = |name: &str, text: String| Edit { set_values: one(name, text), ..Edit::default() };
+    let mut edits = vec![value(LOGIN_VALUE, is_on.to_string())];
+    match definition.source {
+        Source::Directory { .. } => {}
+        Source::Git { .. } => {
+            let listed = definition.values.0.get(GIT_LOGINS_VALUE).map_or("", String::as_str);
+            let others = listed.split(',').filter(|it| !it.is_empty() && *it != service);
+            let names: Vec<&str> = others.chain(is_on.then_some(service)).collect();
+            edits.push(value(GIT_LOGINS_VALUE, names.join(",")));
+        }
+        Source::Pasted | Source::Catalog { .. } => {
+            for (path, text) in &definition.files.0 {
+                let texts = with_login(text, Some(service), &is_on.to_string()).into_iter();
+                edits.extend(texts.map(|it| Edit { set_files: one(path, it), ..Edit::default() }));
+            }
+        }
+    }
+    edits
+}
+
 /// Returns the login of a service, or of the project. `None` if there is no such service.
 fn login(project: &Project, service: Option<&str>) -> Option<String> {
     let own = match service {
@@ -246,6 +311,10 @@ fn with_login(text: &str, service: Option<&str>, value: &str) -> Vec<String> {
     for (at, _) in text.match_indices(LOGIN_KEY).take(MAX_PLACES) {
         let (head, rest) = text.split_at(at);
         if service.is_none() == (head.is_empty() || head.ends_with('\n')) {
+            // In a flow mapping, other keys follow on the same line.
+            let old = ["true", "false"].map(|it| format!("{LOGIN_KEY}: {}", json!(it)));
+            let tail = old.iter().find_map(|it| rest.strip_prefix(it.as_str()));
+            found.extend(tail.map(|tail| format!("{head}{entry}{tail}")));
             found.push(format!("{head}{entry}\n{}", rest.split_once('\n').unwrap_or_default().1));
         }
     }
@@ -264,4 +333,49 @@ fn with_login(text: &str, service: Option<&str>, value: &str) -> Vec<String> {
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use stead_compose::record::MAIN_FILE;
+
+    use super::*;
+
+    fn definition(source: Source, web: &str) -> Definition {
+        let domains = vec!["web:80=a.test".to_owned(), "api:80=b.test".to_owned()];
+        let mut found = Definition { source, domains, ..Definition::default() };
+        let text =
+            format!("services:\n  api:\n    image: a\n    x-stead-login: family\n  web:{web}\n");
+        found.files.0.insert(MAIN_FILE.to_owned(), text);
+        found
+    }
+
+    #[test]
+    fn a_switch_changes_the_login_of_one_service() {
+        let git = json!({ "Kind": "git", "Repository": "", "Url": "", "Branch": "", "Commit": "" });
+        let git: Source = serde_json::from_value(git).unwrap();
+        for (source, web) in [
+            (Source::Pasted, "\n    image: a"),
+            (Source::Pasted, " {image: a}"),
+            (git, " {image: a}"),
+        ] {
+            let mut app = definition(source, web);
+            for is_on in [true, false, true] {
+                let edit = switch_login(&app, "web", is_on).expect(web);
+                assert_eq!(edit.set_files.0.is_empty(), app.source != Source::Pasted);
+                app.files.0.extend(edit.set_files.0);
+                app.values.0.extend(edit.set_values.0);
+                let logins =
+                    ["web", "api"].map(|it| login(&load(&app).unwrap(), Some(it)).unwrap());
+                assert_eq!(logins, [is_on.to_string().as_str(), "family"]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_switch_overrides_no_label_and_widens_no_login() {
+        let app = definition(Source::Pasted, " {image: a, labels: [ingress.login=true]}");
+        assert!(switch_login(&app, "web", false).is_none());
+        assert!(switch_login(&app, "api", true).unwrap().set_files.0.is_empty());
+    }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::{LOGIN_KEY, LOGIN_VALUE, MEDIA_VALUE};
+use super::{GIT_LOGINS_VALUE, LOGIN_KEY, LOGIN_VALUE, MEDIA_VALUE};
 use crate::project::{Extension, Project};
 use crate::record::{Definition, MAIN_FILE, Source};
 use crate::{Diagnostic, LoadOptions, MemoryFiles, Step};
@@ -99,6 +99,7 @@ impl Header {
 }
 
 /// Keeps the login of an installed app whose Compose file was replaced by one without the key.
+/// Adds the logins of a project from git, whose files each commit replaces.
 pub(crate) fn keep_login(project: &mut Project, definition: &Definition) {
     if matches!(definition.source, Source::Catalog { .. })
         && let Some(value) = definition.values.0.get(LOGIN_VALUE)
@@ -106,6 +107,17 @@ pub(crate) fn keep_login(project: &mut Project, definition: &Definition) {
     {
         let login = Extension { location: service.location.clone(), value: value.as_str().into() };
         project.extensions.entry(LOGIN_KEY.to_owned()).or_insert(login);
+    }
+    let is_git = matches!(definition.source, Source::Git { .. });
+    let Some(names) = definition.values.0.get(GIT_LOGINS_VALUE).filter(|_| is_git) else { return };
+    for service in &mut project.services {
+        // The file's own login may admit fewer people.
+        let own = service.extensions.get(LOGIN_KEY).or_else(|| project.extensions.get(LOGIN_KEY));
+        if own.is_none_or(|it| it.value == "false") && names.split(',').any(|it| it == service.name)
+        {
+            let login = Extension { location: service.location.clone(), value: "true".into() };
+            service.extensions.insert(LOGIN_KEY.to_owned(), login);
+        }
     }
 }
 

@@ -30,6 +30,10 @@ pub const BUILT_IN: &str = "stead";
 pub const DOMAIN_VALUE: &str = "APP_DOMAIN";
 /// The value that turns the login in front of the app on or off.
 pub const LOGIN_VALUE: &str = "APP_LOGIN";
+
+/// The value that lists, with commas, the services of a project from git that have a login.
+#[doc(hidden)]
+pub const GIT_LOGINS_VALUE: &str = "STEAD_LOGIN_SERVICES";
 /// The input that decides whether backups include the app's media libraries.
 pub const MEDIA_VALUE: &str = "BACK_UP_MEDIA";
 /// The key of a project or a service that puts a login in front of its routes.

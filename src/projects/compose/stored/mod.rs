@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use stead_model::{Items, Job};
 
-use crate::catalog::{DOMAIN_VALUE, Header, LOGIN_VALUE};
+use crate::catalog::{DOMAIN_VALUE, GIT_LOGINS_VALUE, Header, LOGIN_VALUE};
 use crate::convert::Options;
 use crate::deploy::{Choices, Exposure, Orphans, decode_job};
 use crate::load::{Inputs, StoredValues, load_traced};
@@ -76,8 +76,7 @@ pub fn unused_values<'a>(name: &str, old: &Definition, new: &'a Definition) -> V
     let is_used = |key: &String| {
         let mut passed = loaded.project.services.iter().filter_map(|it| it.environment.get(key));
         let mut mounts = loaded.project.services.iter().flat_map(|it| &it.volumes);
-        inputs.values.contains_key(key)
-            || passed.any(|it| it.as_str() == new.values.0[key])
+        inputs.values.contains_key(key) || (key == GIT_LOGINS_VALUE && matches!(new.source, Source::Git { .. })) || passed.any(|it| it.as_str() == new.values.0[key])
             || mounts.any(|it| it.target.ends_with("/.env"))
             // The default of a value that is set is not evaluated.
             || new.files.0.values().any(|text| text.contains(&format!("${{{key}}}")))
