@@ -109,6 +109,66 @@ async fn a_held_change_shows_its_risks_again() {
     }
 }
 
+fn alloc(id: &str, status: &str, desired: &str) -> Value {
+    let events = json!([{ "Type": "Driver Failure", "DisplayMessage": "the task has no image" }]);
+    json!({
+        "ID": id, "Name": "shop.web[0]", "TaskGroup": "web", "ClientStatus": status,
+        "DesiredStatus": desired, "TaskStates": { "web": { "State": "dead", "Events": events } },
+    })
+}
+
+#[tokio::test]
+async fn a_failed_app_is_described_in_its_own_terms() {
+    let failed = alloc("new", "failed", "run");
+    let site = Site::new(json!({
+        "job/shop/allocations": [failed],
+        "jobs/health": [{
+            "ID": "shop", "Namespace": "default", "Type": "service", "Desired": 1,
+            "Suspects": [{ "Current": true, "Alloc": failed }],
+        }],
+    }));
+    for tab in ["", "/events", "/shell", "/settings", "/domains", "/environment"] {
+        let (_, page) = site.get(&format!("{PROJECT}{tab}")).await;
+        let main = page.split_once("<main").unwrap().1.split_once("</main").unwrap().0;
+        let text: String = main.split('<').filter_map(|it| it.split('>').nth(1)).collect();
+        assert!(text.contains("Image error"), "{tab}: {text}");
+        for term in ["job", "task", "alloc", "project", "[0]"] {
+            assert!(!text.to_lowercase().contains(term), "{term} in {tab}: {text}");
+        }
+        assert!(!main.contains("href=\"/ui/allocations"), "{tab}");
+        assert_eq!(main.contains("delete-project"), tab == "/settings");
+    }
+}
+
+#[tokio::test]
+async fn a_domain_has_its_protection_and_opens_the_app() {
+    let route = json!({
+        "Name": "r", "Namespace": "default", "JobID": "shop", "Status": "ready",
+        "Hosts": ["a.test"], "URLs": ["https://a.test"],
+    });
+    let status = json!({ "Routes": [route], "Restrictions": { "r": ["with a password"] } });
+    let site = Site::new(json!({ "ingress/status": status }));
+    let (_, page) = site.get(&format!("{PROJECT}/domains")).await;
+    assert!(page.contains("open-app") && page.contains("Only clients with a password"), "{page}");
+}
+
+#[tokio::test]
+async fn the_logs_include_a_replaced_container() {
+    let allocs = [alloc("old", "complete", "stop"), alloc("new", "running", "run")];
+    let site = Site::new(json!({ "job/shop/allocations": allocs }));
+    let (_, page) = site.get(&format!("{PROJECT}/logs")).await;
+    assert!(page.contains("web (previous)") && !page.contains("web[0]"), "{page}");
+}
+
+#[tokio::test]
+async fn the_catalog_is_filtered_by_category() {
+    let apps = json!([{ "Name": "Player", "Tags": ["x", "Music"] }, { "Name": "Untagged" }]);
+    let site = Site::new(json!({ "apps": { "Apps": apps } }));
+    let (_, page) = site.get("/ui/catalog?category=Media").await;
+    assert!(page.contains("Player") && !page.contains("Untagged"), "{page}");
+    assert!(page.contains("category=Other") && !page.contains("category=Files"));
+}
+
 #[tokio::test]
 async fn an_undo_to_a_backup_leads_to_its_restore() {
     let site = Site::new(json!({ "changes/plan": { "Target": { "Backup": "b1" } } }));

@@ -280,7 +280,8 @@ fn login_edits(definition: &Definition, service: &str, is_on: bool) -> Vec<Edit>
         Source::Directory { .. } => {}
         Source::Git { .. } => {
             let listed = definition.values.0.get(GIT_LOGINS_VALUE).map_or("", String::as_str);
-            let others = listed.split(',').filter(|it| !it.is_empty() && *it != service);
+            let others =
+                listed.split(',').map(str::trim).filter(|it| !it.is_empty() && *it != service);
             let names: Vec<&str> = others.chain(is_on.then_some(service)).collect();
             edits.push(value(GIT_LOGINS_VALUE, names.join(",")));
         }

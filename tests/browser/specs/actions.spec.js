@@ -52,5 +52,5 @@ test("an action runs in the chosen allocation, only after a confirmation", async
     socket.onmessage = ({ data }) => received.push(JSON.parse(data));
     return new Promise((resolve) => (socket.onclose = () => resolve(received)));
   }, second.ID);
-  expect(messages).toEqual([{ error: expect.stringMatching(/alloc-exec/) }]);
+  expect(messages).toEqual([{ error: expect.stringMatching(/role Operator/) }]);
 });

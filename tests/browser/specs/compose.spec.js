@@ -34,8 +34,8 @@ test("a pasted compose file is checked, planned and applied", async ({ page, job
   await page.getByText("Paste a .env file").click();
   await page.getByRole("textbox", { name: "Values of .env" }).fill("PASSWORD=tiger-lily");
   await planned(FILE);
-  await expect(page.locator(".form-error")).toContainText("Enter a project name");
-  await page.getByLabel("Project name").fill(id);
+  await expect(page.locator(".form-error")).toContainText("Enter an app name");
+  await page.getByLabel("App name").fill(id);
 
   // The file exists on the agent's host.
   await planned(`${FILE}    env_file: /etc/os-release\n`);

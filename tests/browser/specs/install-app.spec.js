@@ -66,8 +66,11 @@ services: {web: {image: "busybox:1.35", init: true, command: httpd -f -h /etc, v
   const curl = 'curl -sk -o /dev/null -w "%{http_code}" --connect-to ::127.0.0.1: https://site.internal/hosts || true';
   const status = () => execFileSync("sh", ["-c", curl], { encoding: "utf8" });
   await expect.poll(status).toBe("401");
-  await button(page, "Turn off the stead login").click();
-  await page.locator("#confirm-button").click();
+  await page.getByRole("link", { name: "Who can open it" }).click();
+  await page.waitForURL(/domains$/);
+  await page.getByRole("switch", { name: "Login for site.internal", checked: true }).click();
+  await page.locator("input[name=risk]").check();
+  await Promise.all([page.waitForEvent("load"), button(page, "Apply").click()]);
   await expect.poll(status).toBe("200");
 
   await page.goto("/ui/catalog/indexes");

@@ -116,7 +116,6 @@ async function setGreeting(value) {
 async function writeOrder(text) {
   await go("shop");
   await follow(link("Shell", page.locator("#services li").filter({ hasText: "web" })));
-  await button("Connect").click();
   await expect(page.locator(".terminal-rows")).toContainText("#");
   await page.keyboard.type(`echo ${text} >/orders/1.txt\n`);
   await served("store", "orders/1.txt").toBe(text);
@@ -182,7 +181,7 @@ test("pastes a Compose file, and gives it a domain", async () => {
   await page.getByRole("textbox", { name: "Compose file" }).fill(SHOP);
   await page.getByText("Paste a .env file").click();
   await page.getByLabel("Values of .env").fill("GREETING=Hello");
-  await page.getByLabel("Project name").fill("shop");
+  await page.getByLabel("App name").fill("shop");
   await page.getByLabel("Domain").fill("shop.example.com");
   await planAndApply("paste");
   await served("shop").toBe("Hello, visitor");

@@ -62,7 +62,7 @@ test("a project is set up to sleep, and woken", async ({ page, cleanup }) => {
   await stead(["project", "domain", "-yes", "wiki", "web:80=wiki.internal"]);
   const button = (name) => page.getByRole("button", { name, exact: true });
   const header = page.locator("#page-header");
-  await open(page, "/ui/projects/wiki@default/domains");
+  await open(page, "/ui/projects/wiki@default/settings");
   await button("Set up").click();
   await page.getByLabel("Paths of monitors").fill("/health");
   await check(page, "sleep-form");
@@ -98,7 +98,7 @@ test("a project is managed in the browser", async ({ page, context, cleanup }) =
     await source.fill(FILE);
     await page.getByText("Paste a .env file").click();
     await page.getByLabel("Values of .env").fill("PASSWORD=tiger-lily\nKEPT=1\nOLD=2");
-    await page.getByLabel("Project name").fill(NAME);
+    await page.getByLabel("App name").fill(NAME);
     await page.getByLabel("Domain").fill("shop.internal");
     await button("Plan").click();
     await expect(plan).toContainText("https://shop.internal");
@@ -271,6 +271,7 @@ test("a project is managed in the browser", async ({ page, context, cleanup }) =
     await follow(page.locator("#apps").getByRole("link", { name: NAME, exact: true }));
     await button("Start").click();
     await expect.poll(() => inWeb("ls", "/data")).toBe("kept\n");
+    await tab("Settings");
     await button("Delete").click();
     await expect(dialog.getByLabel("Keep the volumes")).toBeChecked();
     await dialog.getByLabel("Move the volumes to the trash").check();

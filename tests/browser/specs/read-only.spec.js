@@ -52,7 +52,7 @@ test("secrets and the terminal are refused", async ({ page, jobs }) => {
     socket.onmessage = ({ data }) => received.push(JSON.parse(data));
     return new Promise((resolve) => (socket.onclose = () => resolve(received)));
   });
-  expect(messages).toEqual([{ error: expect.stringMatching(/token|permission/i) }]);
+  expect(messages).toEqual([{ error: expect.stringMatching(/token|permission|role/i) }]);
 });
 
 test("the agent refuses every action", async ({ context, jobs }) => {

@@ -93,7 +93,7 @@ volumes:
   await api("/v1/project/tagged", { SetValues: { UNUSED: "1" } });
   expect(await image()).toContain(":1.1@sha256:");
   await open(page, "/ui/projects/tagged@default/compose");
-  await expect(page.locator("#overrides")).toContainText(":1.1@");
+  await expect(page.locator("main")).not.toContainText(":1.1@");
 
   await stead(["job", "upgrade", "-rollback", "tagged"]);
   expect(await stored()).toBe(text("1.0"));

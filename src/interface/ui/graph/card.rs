@@ -20,10 +20,12 @@ pub(super) fn cards(charts: &Charts, range: &Range) -> Markup {
     let none = Markup::default();
     html! {
         .graphs {
-            (card(&charts.cpu, &none))
+            @if !charts.is_brief || charts.cpu.unit == Unit::Percent { (card(&charts.cpu, &none)) }
             (card(&charts.memory, &none))
-            (card(&charts.disk, &space(&charts.space)))
-            (card(&charts.network, &none))
+            @if !charts.is_brief {
+                (card(&charts.disk, &space(&charts.space)))
+                (card(&charts.network, &none))
+            }
         }
     }
 }

@@ -85,9 +85,9 @@ impl Line {
         total
     }
 
-    fn into_percent(self) -> Self {
-        let whole = self.limit.filter(|limit| *limit > 0.0);
-        let percent = |value: Option<f64>| Some((value? / whole? * 100.0).min(100.0));
+    fn into_percent(self, whole: Option<f64>, max: f64) -> Self {
+        let whole = whole.filter(|limit| *limit > 0.0);
+        let percent = |value: Option<f64>| Some((value? / whole? * 100.0).min(max));
         let points = self.points.into_iter().map(percent).collect();
         let (latest, peak) = (percent(self.latest), percent(self.peak));
         Self { label: self.label, points, latest, peak, limit: None }
@@ -158,6 +158,8 @@ pub(super) struct Charts {
     pub(super) network: Chart,
     /// Used space of a node's data directory.
     pub(super) space: Line,
+    /// Whether the disk, the network and a CPU graph in MHz are left out.
+    pub(super) is_brief: bool,
 }
 
 impl Charts {
@@ -196,7 +198,18 @@ impl Charts {
             disk: pair("Disk", [("Read", READ), ("Written", WRITE)]),
             network,
             space: Line::new("", &all, USED),
+            is_brief: false,
         })
+    }
+
+    /// Gives the CPU as a share of one core, as `docker stats` does.
+    pub(super) fn for_app(mut self, core_mhz: Option<f64>) -> Self {
+        if core_mhz.is_some() {
+            let lines = self.cpu.lines.into_iter().map(|it| it.into_percent(core_mhz, f64::MAX));
+            let chart = Chart::new("CPU", Unit::Percent, lines.collect());
+            self.cpu = Chart { detail: "of one core".to_owned(), ..chart };
+        }
+        Self { is_brief: true, ..self }
     }
 
     /// Omits the time before the first point. See [`empty_start`].
@@ -217,7 +230,8 @@ fn node_charts(all: &[&UsageSeries]) -> (Chart, Chart) {
     let cpu = Line::new("Used", all, CPU);
     let capacity = cpu.latest.and(cpu.limit);
     let detail = capacity.map(|mhz| format!("of {}", Unit::Megahertz.format(mhz)));
-    let cpu = Chart::new("CPU", Unit::Percent, vec![cpu.into_percent()]);
+    let whole = cpu.limit;
+    let cpu = Chart::new("CPU", Unit::Percent, vec![cpu.into_percent(whole, 100.0)]);
     let memory = Chart::new("Memory", Unit::Bytes, vec![Line::new("Used", all, MEMORY)]);
     (Chart { detail: detail.unwrap_or_default(), ..cpu }, memory.limited("Capacity", ""))
 }
@@ -249,7 +263,7 @@ fn by_task<'a>(all: &[&'a UsageSeries]) -> Vec<(String, Vec<&'a UsageSeries>)> {
         lines.sort_by(|one, other| size(&other.1).total_cmp(&size(&one.1)));
         let rest = lines.split_off(MAX_LINES - 1);
         lines.sort_by(|one, other| one.0.cmp(&other.0));
-        let label = format!("{} other tasks", rest.len());
+        let label = format!("{} others", rest.len());
         lines.push((label, rest.into_iter().flat_map(|(_, all)| all).collect()));
     }
     lines
@@ -301,7 +315,7 @@ mod tests {
         let task = |size: u8| json!({ "Task": format!("t{size}"), "Memory": [size], "Peak": { "Memory": size }, "HostNetwork": true });
         let charts = Charts::new(&[history(&(1..=7).map(task).collect())], false).unwrap();
         let labels: Vec<_> = charts.memory.lines.iter().map(|line| line.label.as_str()).collect();
-        assert_eq!(labels, ["t4", "t5", "t6", "t7", "3 other tasks"]);
+        assert_eq!(labels, ["t4", "t5", "t6", "t7", "3 others"]);
         assert_eq!(charts.memory.lines[4].points, [Some(6.0)]);
         assert!(charts.network.note.starts_with("These tasks use the node's network"));
         assert!(Charts::new(&[history(&json!([]))], false).is_none());

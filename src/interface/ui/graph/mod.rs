@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `usage(cx, Subject::Node(id)).await` | The "Usage" section: four graphs and the range switch. |
 //! | `usage(cx, Subject::Alloc(&alloc)).await` | The same, with a series per task. |
-//! | `usage(cx, Subject::Job { namespace, id, nodes }).await` | The same across allocations, including replaced ones. |
+//! | `usage(cx, Subject::Job { namespace, id, nodes, is_app }).await` | The same across allocations, including replaced ones. |
 //! | `recent(cx, &node_ids).await` | The last hour of the nodes and their jobs: `.node(id)` and `.job(namespace, id)` return `Trends`. |
 //! | `sparkline("CPU", &trends.cpu)` | A small graph that fills its container's width. |
 //! | `cpu(mhz)`, `bytes(bytes)` | The text for a `Trend`'s `latest` or `limit`. |
@@ -56,8 +56,8 @@ pub(crate) enum Subject<'a> {
     /// An allocation, in full or as a list stub.
     Alloc(&'a Allocation),
     /// A job. `nodes` are the node IDs of its allocations, including stopped ones, in any order and
-    /// with duplicates.
-    Job { namespace: &'a str, id: &'a str, nodes: &'a [&'a str] },
+    /// with duplicates. An app has only the graphs of CPU and memory.
+    Job { namespace: &'a str, id: &'a str, nodes: &'a [&'a str], is_app: bool },
 }
 
 impl Subject<'_> {
@@ -66,7 +66,7 @@ impl Subject<'_> {
         match self {
             Self::Node(id) => vec![v1::node_history().given(&[("node_id", id)])],
             Self::Alloc(alloc) => vec![v1::alloc_history(&alloc.id)],
-            Self::Job { namespace, id, nodes } => {
+            Self::Job { namespace, id, nodes, .. } => {
                 let call = v1::job_history(id).namespace(namespace);
                 let nodes: BTreeSet<_> = nodes.iter().filter(|node| !node.is_empty()).collect();
                 nodes.into_iter().map(|node| call.clone().with("node_id", node)).collect()
@@ -95,6 +95,12 @@ pub(crate) async fn usage(cx: &Context, subject: Subject<'_>) -> Markup {
     let charts = Charts::new(&histories, matches!(subject, Subject::Node(_)));
     // A longer range is the user's choice, and is shown in full.
     let charts = if range.value.is_empty() { charts.map(Charts::zoomed) } else { charts };
+    let charts = match (charts, subject) {
+        (Some(charts), Subject::Job { nodes, is_app: true, .. }) => {
+            Some(charts.for_app(core_mhz(cx, nodes).await))
+        }
+        (charts, _) => charts,
+    };
     let reason = missing.iter().min().copied();
     html! {
         section.stack #usage aria-labelledby="usage-title" {
@@ -111,11 +117,18 @@ pub(crate) async fn usage(cx: &Context, subject: Subject<'_>) -> Markup {
                         p.muted { "The graphs are incomplete: " (missing.len()) " of " (format::count(nodes, "node")) " returned no history." }
                     }
                 }
-                (None, Some(reason)) => { .card { (unavailable(reason, subject)) } }
+                (None, Some(reason)) => { .card { (unavailable(reason)) } }
                 (None, None) => { .card { (no_points(subject, range)) } }
             }
         }
     }
+}
+
+/// Returns the speed of one core of the first node, if the caller may read that node.
+async fn core_mhz(cx: &Context, nodes: &[&str]) -> Option<f64> {
+    let node = cx.api.unwatched().call(v1::node(nodes.first()?)).await.ok()?;
+    let number = |name: &str| node.attributes.get(name)?.parse::<f64>().ok();
+    Some(number("cpu.totalcompute")? / number("cpu.numcores")?).filter(|it| it.is_normal())
 }
 
 fn no_points(subject: Subject<'_>, range: &Range) -> Markup {
@@ -130,23 +143,16 @@ fn no_points(subject: Subject<'_>, range: &Range) -> Markup {
         let text = html! { p { "The first points appear within half a minute of the start." } };
         return empty(Icon::CLOCK, "No usage yet", &text);
     }
-    let text = "The first points appear within half a minute of a task's start. A task that runs \
+    let text = "The first points appear within half a minute of the start. A program that runs \
                 for only a few seconds may leave none.";
     empty(Icon::CLOCK, &format!("No usage in {}", range.words), &html! { p { (text) } })
 }
 
-fn unavailable(reason: Missing, subject: Subject<'_>) -> Markup {
+fn unavailable(reason: Missing) -> Markup {
     let (icon, title, text) = match reason {
-        Missing::Denied if matches!(subject, Subject::Node(_)) => (
-            Icon::LOCK,
-            "Your token cannot read this usage",
-            html! { "It needs a policy with " code { "node { policy = \"read\" }" } "." },
-        ),
-        Missing::Denied => (
-            Icon::LOCK,
-            "Your token cannot read this usage",
-            html! { "It needs the capability " code { "read-job" } " in this namespace." },
-        ),
+        Missing::Denied => {
+            (Icon::LOCK, "Your role cannot read this usage", html! { "It needs the role Viewer." })
+        }
         Missing::Disabled => (
             Icon::INFO,
             "Usage history is turned off",
@@ -155,7 +161,7 @@ fn unavailable(reason: Missing, subject: Subject<'_>) -> Markup {
         Missing::Unsupported => (
             Icon::INFO,
             "The node's agent is too old for graphs",
-            html! { "Upgrade it to record usage. Its tasks keep running during the upgrade." },
+            html! { "Upgrade it to record usage. Its apps keep running during the upgrade." },
         ),
         Missing::Unreachable => (
             Icon::ALERT,

@@ -6,14 +6,13 @@ use std::time::Duration;
 use maud::{Markup, html};
 use serde_json::Value;
 use stead_api_client::v1;
-use stead_compose::calls;
 use stead_compose::record::{Source, Summary};
 use stead_model::acl::{Capability, Permission};
 use stead_model::image_pin::ImageName;
-use stead_view::{ImageStatus, ImageUpdates, UpdateRequest, UpdateRun, short_image};
+use stead_view::{ImageStatus, ImageUpdates, UpdateRequest, UpdateRun};
 
-use super::cluster;
-use super::jobs::placement::prose;
+use super::project::wording::{plain, without_digests};
+use super::{cluster, ingress, project};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{
@@ -42,20 +41,20 @@ async fn read(cx: &Context, namespace: &str, id: &str) -> Result<(ImageUpdates, 
 async fn show(cx: &Context) -> Result<Page> {
     let (mut all, minor_tags) = read(cx, "*", "").await?;
     let page = Page::new(Section::UPDATES, "Updates")
-        .subtitle(html! { span { "Newer images for your jobs" } })
+        .subtitle(html! { span { "Newer images for your apps" } })
         .refresh(REFRESH_INTERVAL);
     if all.images.is_empty() && all.history.is_empty() {
-        return Ok(page.body(empty(Icon::UPDATES, "No job runs an image", &opt_in())));
+        return Ok(page.body(empty(Icon::UPDATES, "No app runs an image", &opt_in())));
     }
     let may_check = cx.api.may(v1::check_updates().namespace("*")).await;
     let check = Action::new("Check all", "/ui/updates/check").icon(Icon::RESTART);
     all.images.sort_by_key(|image| !image.has_update() && image.status != ImageStatus::UPDATING);
     let (shown, pager) = paginate(cx, &all.images);
     let head = html! {
-        th { "Job" } th.optional { "Image" } th { "Status" } th.optional { "Mode" } th.optional { "Checked" }
+        th { "App" } th.optional { "Image" } th { "Status" } th.optional { "Mode" } th.optional { "Checked" }
         th.end { span.visually-hidden { "Actions" } }
     };
-    let projects = projects(cx, shown).await;
+    let projects = project::all(cx).await;
     let rows = html! { @for image in shown { (image_row(cx, image, &projects, &minor_tags)) } };
     let running = all.history.iter().filter(|run| run.status == UpdateRun::RUNNING);
     Ok(page.actions(html! { (check.allowed(may_check)) }).body(html! {
@@ -65,7 +64,8 @@ async fn show(cx: &Context) -> Result<Page> {
             (notice(Tone::Info, &title, &html! { p { (sentence(&run.explanation)) } }))
         }
         @if !shown.is_empty() { (table("Images", &head, &rows)) (pager) }
-        (history(&all.history, cx.now))
+        (history(cx, &all.history, &projects))
+        (project::plan_dialog())
         @if all.images.iter().all(|image| image.mode == "off") { (html::card("Update automatically", &opt_in())) }
     }))
 }
@@ -74,7 +74,11 @@ async fn show(cx: &Context) -> Result<Page> {
 async fn check(cx: &Context) -> Result<Outcome> {
     let request = UpdateRequest { job_id: cx.form.get("job").to_owned() };
     let namespace = Some(cx.form.get("namespace")).filter(|it| !it.is_empty()).unwrap_or("*");
-    let all = cx.api.call(v1::check_updates().namespace(namespace).body(&request)).await?;
+    let all = cx
+        .api
+        .call(v1::check_updates().namespace(namespace).body(&request))
+        .await
+        .map_err(project::explained)?;
     let available =
         all.images.iter().filter(|it| it.has_update() || !it.newest_tag.is_empty()).count();
     let failed = all.images.iter().filter(|image| image.status == ImageStatus::ERROR).count();
@@ -89,11 +93,14 @@ async fn check(cx: &Context) -> Result<Outcome> {
 async fn apply(cx: &Context) -> Result<Outcome> {
     let fields = ["namespace", "image", "tag", "accept"].map(|name| (name, cx.form.get(name)));
     let request = UpdateRequest { job_id: cx.form.get("job").to_owned() };
-    let run = cx.api.call(v1::apply_update().given(&fields).body(&request)).await?;
+    let run = cx
+        .api
+        .call(v1::apply_update().given(&fields).body(&request))
+        .await
+        .map_err(project::explained)?;
     if run.status == UpdateRun::HELD {
-        return Err(
-            UiError::invalid("The update waits for your confirmation.").hint(run.explanation)
-        );
+        return Err(UiError::invalid("The update waits for your confirmation.")
+            .hint(plain(&run.explanation)));
     }
     Ok(Outcome::done(format!("Started the update of {}", cluster::name(&run.job_id))))
 }
@@ -110,7 +117,7 @@ fn held(cx: &Context, all: &ImageUpdates) -> Markup {
         let name = cluster::name(&run.job_id);
         let mut accept = job_action(cx, image, "Update anyway", "/ui/updates/apply")
             .field("accept", true)
-            .destructive(format!("Update {name} with these risks?"), &run.explanation);
+            .destructive(format!("Update {name} with these risks?"), plain(&run.explanation));
         if to.tag != from.tag && image.available != to.with(to.tag, "") {
             accept = accept.field("image", &image.image).field("tag", to.tag);
         }
@@ -126,15 +133,16 @@ fn held(cx: &Context, all: &ImageUpdates) -> Markup {
 fn opt_in() -> Markup {
     html! {
         p.muted {
-            "Add this block to a job, and stead applies new images by itself. If the job does not "
+            "Add this line to a service, and stead applies new images by itself. If the app does not "
             "become healthy, stead restores the previous image and the data of its volumes."
         }
-        (command(EXAMPLE))
+        (command("x-stead-auto-update: digest"))
+        details { summary { "In a job file" } (command(EXAMPLE)) }
     }
 }
 
 fn sentence(text: &str) -> Markup {
-    prose(&format::capitalize(text))
+    ingress::message(&plain(text))
 }
 
 fn job(namespace: &str, id: &str) -> Markup {
@@ -156,10 +164,10 @@ fn image_badge(image: &ImageStatus) -> Markup {
     }
 }
 
-/// Returns the available image, or its digest if the tag is the same.
+/// Returns the available image, which may have the same tag.
 fn available(image: &ImageStatus) -> String {
     if image.available == image.image {
-        format!("a new digest, {}", short_image(&image.available_digest))
+        "a newer build of this tag".to_owned()
     } else {
         cluster::name(&image.available)
     }
@@ -173,12 +181,20 @@ fn job_action(cx: &Context, image: &ImageStatus, label: &str, url: &str) -> Acti
         .allowed(cx.allows(Permission::In(&image.namespace, &[Capability::SubmitJob])))
 }
 
-/// Returns the stored projects, if [`newer_tag`] needs them.
-async fn projects(cx: &Context, images: &[ImageStatus]) -> Vec<Summary> {
-    if images.iter().all(|image| image.newest_tag.is_empty()) {
-        return Vec::new();
-    }
-    cx.api.call(calls::projects().namespace("*")).await.unwrap_or_default()
+/// Returns the button that undoes an update, while that is the last change of its project. The page
+/// must have the dialog for the plan.
+fn undo_button(cx: &Context, run: &UpdateRun, projects: &[Summary]) -> Markup {
+    let [start, end] = [run.started_at, run.finished_at].map(|it| it.0 / 1_000_000_000);
+    let is_last = |it: &Summary| {
+        (&it.namespace, &it.name) == (&run.namespace, &run.job_id)
+            && (start..=end).contains(&it.version.time)
+    };
+    let undo = Action::new("Undo the update", link::project(&run.namespace, &run.job_id) + "/undo")
+        .icon(Icon::REVERT)
+        .small()
+        .target(project::PLAN_DIALOG)
+        .allowed(project::may_submit(cx, &run.namespace));
+    html! { @if run.status == UpdateRun::APPLIED && projects.iter().any(is_last) { " " (undo) } }
 }
 
 /// Offers the tags beyond those that the task follows, or names the place to change them. The one
@@ -226,11 +242,11 @@ fn newer_tag(
 pub(super) async fn card(cx: &Context, namespace: &str, id: &str) -> (Markup, Markup) {
     let (all, minor_tags) = read(cx, namespace, id).await.unwrap_or_default();
     let Some(first) = all.images.first() else { return Default::default() };
-    let projects = projects(cx, &all.images).await;
+    let projects = project::all(cx).await;
     let rows = html! {
         @for image in &all.images {
             tr id={ "image-" (image.group) "/" (image.task) } {
-                td.cluster-name { (cluster::name(&image.task)) small { (cluster::mono(&short_image(&image.image))) } }
+                td.cluster-name { (cluster::name(&image.task)) small { (cluster::mono(&without_digests(&image.image))) } }
                 td.cluster-name {
                     (image_badge(image))
                     @if !image.explanation.is_empty() { small { (sentence(&image.explanation)) } }
@@ -243,7 +259,7 @@ pub(super) async fn card(cx: &Context, namespace: &str, id: &str) -> (Markup, Ma
             tr #last-update {
                 td { a href="/ui/updates" { "Last update" } small { (format::ago(run.started_at.0, cx.now)) } }
                 td.cluster-name {
-                    (run_badge(&run.status))
+                    (run_badge(&run.status)) (undo_button(cx, run, &projects))
                     @if run.status != UpdateRun::APPLIED { small { (sentence(&run.explanation)) } }
                 }
             }
@@ -258,7 +274,7 @@ fn apply_button(cx: &Context, image: &ImageStatus) -> Action {
     let label = if image.status == ImageStatus::REJECTED { "Retry" } else { "Update" };
     job_action(cx, image, label, "/ui/updates/apply").confirm(
         format!("Update {} now?", cluster::name(&image.job_id)),
-        "All available updates of the job are applied, and its tasks restart. If it does not \
+        "All available updates of the app are applied, and those services restart. If it does not \
          become healthy, the previous images and any snapshot of its volumes are restored.",
     )
 }
@@ -282,7 +298,7 @@ fn image_row(
         tr id={ "image-" (image.namespace) "/" (image.job_id) "/" (image.group) "/" (image.task) } {
             td.cluster-name { (job(&image.namespace, &image.job_id)) small { (cluster::name(&image.task)) } }
             td.optional.cluster-name {
-                (cluster::mono(&short_image(&image.image)))
+                (cluster::mono(&without_digests(&image.image)))
                 @if !image.available.is_empty() { small { "Update: " (available(image)) } }
             }
             td.cluster-name {
@@ -312,21 +328,25 @@ fn run_badge(status: &str) -> Markup {
     }
 }
 
-fn history(runs: &[UpdateRun], now: i64) -> Markup {
+fn history(cx: &Context, runs: &[UpdateRun], projects: &[Summary]) -> Markup {
     let head =
-        html! { th { "Job" } th.optional { "Change" } th { "Result" } th.optional { "Started" } };
+        html! { th { "App" } th.optional { "Change" } th { "Result" } th.optional { "Started" } };
     let rows = html! {
         @for run in runs.iter().take(MAX_HISTORY) {
             tr id={ "update-" (run.id) } {
                 td.cluster-name { (job(&run.namespace, &run.job_id)) }
                 td.optional.cluster-name {
                     @for change in &run.changes {
-                        div { (cluster::mono(&short_image(&change.to))) }
-                        small { "from " (format::truncate(&short_image(&change.from), 200)) }
+                        div { (cluster::mono(&without_digests(&change.to))) }
+                        @let from = without_digests(&change.from);
+                        small {
+                            "from "
+                            @if from == without_digests(&change.to) { "another build" } @else { (format::truncate(&from, 200)) }
+                        }
                     }
                 }
-                td.cluster-name { (run_badge(&run.status)) small { (sentence(&run.explanation)) } }
-                td.optional { (format::ago(run.started_at.0, now)) }
+                td.cluster-name { (run_badge(&run.status)) (undo_button(cx, run, projects)) small { (sentence(&run.explanation)) } }
+                td.optional { (format::ago(run.started_at.0, cx.now)) }
             }
         }
     };

@@ -113,7 +113,8 @@ pub(crate) fn keep_login(project: &mut Project, definition: &Definition) {
     for service in &mut project.services {
         // The file's own login may admit fewer people.
         let own = service.extensions.get(LOGIN_KEY).or_else(|| project.extensions.get(LOGIN_KEY));
-        if own.is_none_or(|it| it.value == "false") && names.split(',').any(|it| it == service.name)
+        if own.is_none_or(|it| it.value == "false")
+            && names.split(',').any(|it| it.trim() == service.name)
         {
             let login = Extension { location: service.location.clone(), value: "true".into() };
             service.extensions.insert(LOGIN_KEY.to_owned(), login);

@@ -76,7 +76,7 @@ pub fn unused_values<'a>(name: &str, old: &Definition, new: &'a Definition) -> V
     let is_used = |key: &String| {
         let mut passed = loaded.project.services.iter().filter_map(|it| it.environment.get(key));
         let mut mounts = loaded.project.services.iter().flat_map(|it| &it.volumes);
-        inputs.values.contains_key(key) || (key == GIT_LOGINS_VALUE && matches!(new.source, Source::Git { .. })) || passed.any(|it| it.as_str() == new.values.0[key])
+        inputs.values.contains_key(key) || (key == GIT_LOGINS_VALUE && matches!(new.source, Source::Git { .. }) && new.values.0[key].split_terminator(',').all(|it| loaded.project.service(it.trim()).is_some())) || passed.any(|it| it.as_str() == new.values.0[key])
             || mounts.any(|it| it.target.ends_with("/.env"))
             // The default of a value that is set is not evaluated.
             || new.files.0.values().any(|text| text.contains(&format!("${{{key}}}")))

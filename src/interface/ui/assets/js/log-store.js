@@ -152,7 +152,7 @@ export class LogStore {
     if (sources.length < 2) return;
     const timed = sources.filter(assignOrder).length;
     this.history.sort((a, b) => a.order - b.order);
-    if (timed < sources.length) this.orderNote = "Earlier output without times is grouped by task and stream";
+    if (timed < sources.length) this.orderNote = "Earlier output without times is grouped by its source";
   }
 
   /**

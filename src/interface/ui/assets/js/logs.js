@@ -17,7 +17,7 @@ const REST_FACTOR = 3;
 const COLOURS = 8;
 const WRAP_KEY = "stead-log-wrap";
 const TIMES_KEY = "stead-log-times";
-const STATES = { loading: "Loading", live: "Live", lost: "Reconnecting", paused: "Paused", ended: "No task is running" };
+const STATES = { loading: "Loading", live: "Live", lost: "Reconnecting", paused: "Paused", ended: "Nothing is running" };
 
 /**
  * @param {HTMLElement} root
@@ -299,7 +299,7 @@ class Logs {
    */
   #emptyText(total) {
     if (this.#store.sources.size === 0) return this.#root.dataset.idle ?? "";
-    if (this.#sources().length === 0) return "No task is selected.";
+    if (this.#sources().length === 0) return "Nothing is selected.";
     if (this.#sources().every(({ problem }) => problem)) return "The log cannot be read.";
     if (total > 0) return "No line matches.";
     if (this.#feed.state === "loading") return "Loading…";

@@ -103,6 +103,7 @@ export function mount(root, signal) {
   }, { signal });
   window.addEventListener("pagehide", () => socket && end("neutral", texts.closed), { signal });
   signal.addEventListener("abort", () => socket?.close());
+  if (root.dataset.connect) start({ task: root.dataset.connect });
 }
 
 /**

@@ -46,8 +46,40 @@ async function useValue(root, row, button) {
     find(row, "[name=hidden]", HTMLInputElement).value = "";
     fit(area);
     button.remove();
-    area.focus();
+    if (!root.querySelector("[data-do=load-all]:focus, input[type=search]:focus, textarea:focus")) area.focus();
   }
+}
+
+/**
+ * Shows the values that the search has left, and stops at the first error.
+ * @param {HTMLElement} root
+ * @returns {Promise<void>}
+ */
+async function loadAll(root) {
+  for (const row of root.querySelectorAll("li")) {
+    const button = row.querySelector("[data-do=load]");
+    if (row.hidden || !(button instanceof HTMLElement)) continue;
+    await useValue(root, row, button);
+    if (button.isConnected) return;
+  }
+}
+
+/**
+ * Filters the stored rows by name and shown value. Hidden rows are still submitted.
+ * @param {HTMLElement} root
+ * @param {HTMLInputElement} search
+ * @returns {void}
+ */
+function startSearch(root, search) {
+  search.addEventListener("keydown", (event) => event.key === "Enter" && event.preventDefault());
+  search.addEventListener("input", (event) => {
+    // A search is not an unsaved change.
+    event.stopPropagation();
+    for (const row of root.querySelectorAll("li")) {
+      const text = `${row.dataset.item} ${row.querySelector("textarea")?.value}`.toLowerCase();
+      row.hidden = "item" in row.dataset && !text.includes(search.value.trim().toLowerCase());
+    }
+  });
 }
 
 /**
@@ -55,12 +87,17 @@ async function useValue(root, row, button) {
  * @returns {void}
  */
 export function mount(root) {
+  const search = root.querySelector("input[type=search]");
+  if (search instanceof HTMLInputElement) startSearch(root, search);
   root.addEventListener("input", ({ target }) => target instanceof HTMLTextAreaElement && fit(target));
   root.addEventListener("click", ({ target }) => {
     const button = target instanceof Element ? target.closest("[data-do]") : null;
     if (!(button instanceof HTMLElement)) return;
     const row = button.closest("li");
-    if (!row) {
+    if (button.dataset.do === "load-all") {
+      button.focus();
+      loadAll(root);
+    } else if (!row) {
       const list = find(root, "ul", HTMLElement);
       list.append(find(root, "template", HTMLTemplateElement).content.cloneNode(true));
       find(list, "li:last-child [name=key]", HTMLElement).focus();

@@ -189,7 +189,7 @@ impl Address {
             p.muted {
                 small {
                     @if !self.audience.is_empty() { "Reachable from " (self.audience) ". " }
-                    @if let Some(to) = self.to { "The task listens on port " (to) "." }
+                    @if let Some(to) = self.to { "The service listens on port " (to) "." }
                 }
             }
             @if let Some((ssh, local)) = &self.tunnel {

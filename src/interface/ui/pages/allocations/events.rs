@@ -13,6 +13,16 @@ use crate::html::{Tone, card, format};
 const MAX_EVENTS: usize = 40;
 
 pub(super) fn timeline(cx: &Context, alloc: &Allocation) -> Markup {
+    titled(cx, alloc, "Events", str::to_owned)
+}
+
+/// Like [`timeline`], with each text passed through `reword`.
+pub(crate) fn titled(
+    cx: &Context,
+    alloc: &Allocation,
+    title: &str,
+    reword: fn(&str) -> String,
+) -> Markup {
     let mut events = Vec::new();
     for (task, state) in &alloc.task_states {
         // A task that exits at once can have an exit time before that of its start event.
@@ -32,8 +42,8 @@ pub(super) fn timeline(cx: &Context, alloc: &Allocation) -> Markup {
                 li.(tone.class()) {
                     span {
                         @if alloc.task_states.len() > 1 { span.tag { (format::truncate(task, 40)) } " " }
-                        span.toned[tone == Tone::Bad] title=(event.kind) {
-                            (format::truncate(&format::capitalize(&health::describe(event)), 1_000))
+                        span.toned[tone == Tone::Bad] title=(reword(&event.kind)) {
+                            (format::truncate(&format::capitalize(&reword(&health::describe(event))), 1_000))
                         }
                     }
                     small.muted { (format::ago(event.time, cx.now)) }
@@ -41,7 +51,7 @@ pub(super) fn timeline(cx: &Context, alloc: &Allocation) -> Markup {
             }
         }
     };
-    card("Events", &list)
+    card(title, &list)
 }
 
 fn tone(state: &TaskState, event: &TaskEvent) -> Tone {

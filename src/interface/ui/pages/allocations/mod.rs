@@ -2,7 +2,7 @@
 
 mod actions;
 pub(crate) mod addresses;
-mod events;
+pub(crate) mod events;
 mod files;
 mod frame;
 pub(crate) mod health;

@@ -40,7 +40,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         .form-error role="alert" data-keep {}
         .buttons {
             button.button.primary disabled[namespaces.is_empty()]
-                title=[namespaces.is_empty().then_some("Your token does not allow this")] {
+                title=[namespaces.is_empty().then_some("Your role does not allow this")] {
                 (if listing.index == BUILT_IN { "Install" } else { "Review" })
             }
         }
@@ -103,7 +103,7 @@ fn fields(cx: &Context, app: &Details, namespaces: &[String], nodes: &[NodeStub]
             div { label.check { input type="checkbox" name="login" checked[!app.login_reason.is_empty()]; "Require a stead login" } }
             small {
                 @if app.login_reason.is_empty() { "Not needed: the app has its own login." }
-                @else { (format::truncate(&app.login_reason, 400)) " You can turn this off later on the app's page." }
+                @else { (format::truncate(&app.login_reason, 400)) " You can turn this off later on the app's Domains tab." }
             }
         }
     }

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use maud::{Markup, Render as _, html};
 use stead_api_client::{Call, v1};
+use stead_model::acl::Permission;
 use stead_view::status::CheckStatus;
 use stead_view::{Deployment, JobReport, WriteResult};
 
 use super::placement::prose;
 use crate::context::Context;
 use crate::html::{Action, Icon, Tone, format};
+use crate::pages::project::wording;
 use crate::{api, link};
 
 /// Time within which a node must return a task's output or its checks.
@@ -73,6 +75,27 @@ impl Problem {
         format::truncate(sentence, 120).chars().map(quote).collect()
     }
 
+    /// Rewords the problem for the app whose page is `app`, and leads its links to that page's tabs.
+    pub(super) fn for_app(&mut self, app: &str) {
+        (self.predicate, self.text) = (wording::plain(&self.predicate), wording::plain(&self.text));
+        for remedy in &mut self.remedies {
+            let Remedy::Link { label, url, .. } = remedy else { continue };
+            let (path, query) = url.split_once('?').unwrap_or((url.as_str(), ""));
+            let parts: Vec<&str> = path.split('/').skip(2).collect();
+            let (name, tab) = match parts[..] {
+                ["jobs", _, "edit"] => (*label, "compose".to_owned()),
+                ["jobs", _, "versions"] => (*label, "history".to_owned()),
+                ["jobs", _, "evaluations"] | ["allocations", _] => ("Events", "events".to_owned()),
+                ["allocations", _, "logs"] => (*label, format!("logs?{query}")),
+                ["variables", "new"] if query.contains(&link::escape("nomad/jobs/")) => {
+                    ("Environment", "environment".to_owned())
+                }
+                _ => continue,
+            };
+            (*label, *url) = (name, format!("{app}/{}", tab.trim_end_matches('?')));
+        }
+    }
+
     /// Whether a task ran and exited.
     pub(crate) fn is_crash(&self) -> bool {
         matches!(self.probe, Some(Probe::Output { .. }))
@@ -131,7 +154,7 @@ impl Remedy {
     pub(crate) fn promote(deployment: &Deployment) -> Self {
         let (id, name) = (link::escape(&deployment.id), format::truncate(&deployment.job_id, 80));
         let title = format!("Promote version {} of “{name}”?", deployment.job_version);
-        let text = "The allocations of the previous version are replaced.";
+        let text = "It replaces the previous version everywhere.";
         let (url, api) =
             (format!("/ui/deployments/{id}/promote"), v1::promote_deployment(&deployment.id));
         Self::post("Promote", url, api, |it| it.icon(Icon::CHECK).primary().confirm(&title, text))
@@ -154,6 +177,9 @@ impl Remedy {
     pub(crate) async fn button(&self, cx: &Context) -> Markup {
         match self {
             Self::Link { label: "Edit", .. } if !crate::pages::project::may_add(cx) => {
+                Markup::default()
+            }
+            Self::Link { label: "Registry logins", .. } if !cx.allows(Permission::Management) => {
                 Markup::default()
             }
             Self::Link { icon, label, url } => {

@@ -8,7 +8,7 @@ use stead_model::policy::PeriodicConfig;
 use stead_view::{Allocation, JobReport, JobStub};
 
 use super::health::{self, Health};
-use super::problem::Remedy;
+
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::layout::digest;
@@ -52,14 +52,9 @@ impl Assessed {
             self.health = health::assess_as(&self.job, true, now);
         }
         self.is_project = true;
-        let (job, project) = (link::job(&self.job.namespace, &self.job.id), self.url());
-        for remedy in self.health.problems.iter_mut().flat_map(|it| &mut it.remedies) {
-            let Remedy::Link { url, .. } = remedy else { continue };
-            match url.strip_prefix(&job) {
-                Some("/edit") => *url = format!("{project}/compose"),
-                Some("/versions") => *url = format!("{project}/history"),
-                _ => {}
-            }
+        let project = self.url();
+        for problem in &mut self.health.problems {
+            problem.for_app(&project);
         }
     }
 
@@ -199,7 +194,7 @@ pub(super) async fn by_prefix<T: DeserializeOwned>(
 
 /// Returns the note for a token that may list jobs but not read them.
 pub(crate) fn partial_notice(jobs: &[Assessed]) -> Markup {
-    let text = html! { p { "A job that is listed as running may be unhealthy. Its health needs " code { "read-job" } "." } };
+    let text = html! { p { "An app that is listed as running may be unhealthy. Its health needs the role Viewer." } };
     html! { @if jobs.iter().any(|one| one.is_partial) { (notice(Tone::Neutral, "Only statuses are shown", &text)) } }
 }
 

@@ -86,7 +86,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
 }
 
 /// Shows the notices of the running tasks, such as their closed ports.
-pub(crate) fn task_notices(allocs: &[Allocation]) -> Markup {
+fn task_notices(allocs: &[Allocation]) -> Markup {
     html! {
         @for (kind, text) in stead_view::failures::notices(allocs).iter().take(MAX_PROBLEMS) {
             (notice(Tone::Info, &format::capitalize(&kind.to_lowercase()), &html! { p { (prose(text)) } }))
@@ -98,21 +98,22 @@ async fn usage(cx: &Context, job: &Job, nodes: &[&str]) -> Markup {
     if nodes.is_empty() {
         return Markup::default();
     }
-    graph::usage(cx, Subject::Job { namespace: &job.namespace, id: &job.id, nodes }).await
+    graph::usage(cx, Subject::Job { namespace: &job.namespace, id: &job.id, nodes, is_app: false })
+        .await
 }
 
 /// Whether the problem is a deployment that waits for the operator.
-pub(crate) fn awaits_decision(problem: &problem::Problem) -> bool {
+fn awaits_decision(problem: &problem::Problem) -> bool {
     matches!(problem.label, "Needs promotion" | "Paused")
 }
 
 pub(crate) async fn problems(cx: &Context, assessed: &Assessed) -> Markup {
     let mut rows = Vec::new();
     for (position, problem) in assessed.health.problems.iter().take(MAX_PROBLEMS).enumerate() {
-        // The deployment's card says the same, and has the buttons.
-        if !awaits_decision(problem) {
+        // On a job's page, the deployment's card says the same, and has the buttons.
+        if assessed.is_project || !awaits_decision(problem) {
             let subject = if assessed.is_project {
-                "This project"
+                "This app"
             } else if assessed.job.parent_id.is_empty() {
                 "This job"
             } else {
@@ -175,7 +176,7 @@ pub(crate) async fn addresses(cx: &Context, assessed: &Assessed, allocs: &[Alloc
             }
             @for instances in ports.values().take(MAX_ADDRESSES) { li { (port(instances)) } }
             @if ports.len() > MAX_ADDRESSES {
-                li.muted { "The allocations list " (format::count(ports.len() - MAX_ADDRESSES, "more port")) "." }
+                li.muted { "and " (format::count(ports.len() - MAX_ADDRESSES, "more port")) }
             }
         }
     };
@@ -191,7 +192,7 @@ fn port(instances: &[(&Allocation, Address)]) -> Markup {
             details.address-tunnel {
                 summary { (format::count(others.len(), "more instance")) }
                 @for (alloc, address) in others.iter().take(MAX_INSTANCES) {
-                    .address { span.address-label { (format::truncate(alloc.instance(), 40)) } (address.link()) }
+                    .address { span.address-label { (format::truncate(&alloc.node_name, 40)) } (address.link()) }
                 }
             }
         }

@@ -25,6 +25,7 @@ use super::source::Source;
 use crate::api::Api;
 use crate::context::Context;
 use crate::error::Result;
+use crate::pages::project::wording;
 use crate::response::{self, event};
 
 /// Output that a source may send without a pause, such as after the tab was hidden.
@@ -48,8 +49,7 @@ static WATCHES: Semaphore = Semaphore::const_new(48);
 pub(super) fn stream(cx: Context, _: Parts) -> impl Future<Output = Result<Response>> {
     let respond = move || {
         let sources = Source::all(&cx.query)?.into_iter().enumerate();
-        let followers =
-            sources.map(|(index, source)| Follower::new(&cx.api, index, source).events());
+        let followers = sources.map(|(index, source)| Follower::new(&cx, index, source).events());
         let lines = paced(stream::select_all(followers)).map(Some);
         let pings = stream::unfold(cx.clone(), |cx| async {
             tokio::time::sleep(PING_INTERVAL).await;
@@ -75,6 +75,7 @@ pub(super) fn paced(items: impl Stream<Item = String> + Send) -> impl Stream<Ite
 
 struct Follower {
     api: Api,
+    reword: fn(&str) -> String,
     index: usize,
     source: Source,
     decoder: Decoder,
@@ -90,9 +91,10 @@ struct Follower {
 }
 
 impl Follower {
-    fn new(api: &Api, index: usize, source: Source) -> Self {
+    fn new(cx: &Context, index: usize, source: Source) -> Self {
         Self {
-            api: api.clone(),
+            api: cx.api.clone(),
+            reword: wording::for_page(cx.header("referer")),
             index,
             decoder: Decoder::new(source.position.unwrap_or_default(), None),
             source,
@@ -123,7 +125,8 @@ impl Follower {
             Err(error) => {
                 (self.reader, self.watch, self.has_problem) = (None, None, true);
                 self.delay = RETRY_BACKOFF.after(self.delay);
-                event("problem", &json!({ "source": self.index, "problem": error.message }))
+                let problem = (self.reword)(&error.message);
+                event("problem", &json!({ "source": self.index, "problem": problem }))
             }
         }
     }

@@ -15,6 +15,7 @@ use super::source::Source;
 use crate::api::Api;
 use crate::context::Context;
 use crate::error::{Result, UiError};
+use crate::pages::project::wording;
 use crate::response;
 
 /// Output of all sources that a page starts with.
@@ -30,12 +31,15 @@ pub(super) fn history(cx: Context, _: Parts) -> impl Future<Output = Result<Resp
     let respond = move || {
         let sources = Source::all(&cx.query)?;
         let count = sources.len() as u64;
+        let reword = wording::for_page(cx.header("referer"));
         let all = sources.into_iter().enumerate().map(|(index, source)| {
             let total = if source.position.is_some() { EARLIER_BYTES } else { FIRST_BYTES };
             let bytes = (total / count).max(MIN_BYTES_PER_SOURCE);
             batches(cx.api.clone(), source, bytes).map(move |batch| match batch {
                 Ok(batch) => format!("{}\n", batch.into_json(index)),
-                Err(error) => format!("{}\n", json!({ "source": index, "problem": error.message })),
+                Err(error) => {
+                    format!("{}\n", json!({ "source": index, "problem": reword(&error.message) }))
+                }
             })
         });
         // The last line shows that the response is complete.

@@ -67,7 +67,11 @@ pub(super) async fn of_project(cx: &Context) -> Result<Page> {
         groups.entry(alloc.task_group.clone()).or_default().push(alloc);
     }
     // A service that has finished keeps its logs beside those that run.
-    let shown: Vec<_> = groups.values().flat_map(|list| selection::of_job(list, cx.now)).collect();
+    let mut shown: Vec<_> =
+        groups.values().flat_map(|list| selection::of_job(list, cx.now)).collect();
+    for list in groups.values() {
+        shown.extend(selection::replaced(list, &shown));
+    }
     Ok(fill(cx, page, &shown, Scope::Project, &view.summary.name).await)
 }
 
@@ -86,11 +90,8 @@ async fn fill(cx: &Context, page: Page, allocs: &[&Allocation], scope: Scope, na
     if let Some(alloc) = allocs.first()
         && !cx.api.may(v1::logs(&alloc.id)).await
     {
-        let text = html! { p {
-            "Reading logs needs the capability " code { "read-logs" } " in this namespace."
-            " Operators cannot open an app with host access."
-        } };
-        return page.body(empty(Icon::LOCK, "Your token does not allow this", &text));
+        let text = html! { p { "Logs need the role Operator, or Admin for an app with access to the host." } };
+        return page.body(empty(Icon::LOCK, "Your role does not allow this", &text));
     }
     let mut tasks = Vec::new();
     for &alloc in allocs {
@@ -102,14 +103,15 @@ async fn fill(cx: &Context, page: Page, allocs: &[&Allocation], scope: Scope, na
     let total = tasks.len();
     tasks.truncate(MAX_TASKS);
     tasks.sort_by_key(|task| (task.alloc.create_index, task.alloc.name.len(), &task.alloc.name));
+    let noun = if scope == Scope::Project { "services" } else { "tasks" };
     let note = html! {
         @if total > MAX_TASKS {
-            span.muted { "Showing " (MAX_TASKS) " of " (total) " tasks." }
+            span.muted { "Showing " (MAX_TASKS) " of " (total) " " (noun) "." }
             @for name in names.iter().take(MAX_TASKS).filter(|_| only.is_none() && names.len() > 1) {
                 a href=(cx.url_with(&[("task", name)])) { "Only " (format::truncate(name, 30)) }
             }
         }
-        @if only.is_some() { a href=(cx.url_with(&[("task", "")])) { "Show all tasks" } }
+        @if only.is_some() { a href=(cx.url_with(&[("task", "")])) { "Show all " (noun) } }
     };
     // The header of the page describes a single running task well enough.
     let is_plain =
@@ -124,7 +126,7 @@ async fn fill(cx: &Context, page: Page, allocs: &[&Allocation], scope: Scope, na
     page.full_height().body(html! {
         #logs.logs.fill data-widget="logs" data-name=(name) data-idle=(idle) {
             (toolbar())
-            #log-tasks.log-tasks role="group" aria-label="Tasks" hidden[is_hidden] {
+            #log-tasks.log-tasks role="group" aria-label=(format::capitalize(noun)) hidden[is_hidden] {
                 @for task in &tasks { (chip(cx, task, scope)) }
                 (note)
             }
@@ -137,13 +139,18 @@ fn chip(cx: &Context, task: &Task<'_>, scope: Scope) -> Markup {
     let Task { alloc, name, state } = *task;
     let (short_name, id) = (format::truncate(name, 16), alloc.id.get(..4).unwrap_or_default());
     let label = match (scope, alloc.name.rsplit_once('[')) {
-        (Scope::Alloc, _) => short_name,
-        (Scope::Project, Some((_, "0]"))) if !alloc.has_exited() => short_name,
+        (Scope::Project, _) if alloc.has_exited() && !jobs::groups::is_current(alloc) => {
+            format!("{short_name} (previous)")
+        }
+        (Scope::Alloc, _) | (Scope::Project, Some((_, "0]"))) => short_name,
         (Scope::Job, Some((_, index))) => format!("{short_name}[{index} {id}"),
         (Scope::Job | Scope::Project | Scope::Runs, _) => format!("{short_name} {id}"),
     };
     let (tone, status) = health::task_state(state);
-    let place = format!("{} on {}, version {}", alloc.name, alloc.node_name, alloc.version());
+    let place = match scope {
+        Scope::Project => format!("{} on {}", alloc.job_id, alloc.node_name),
+        _ => format!("{} on {}, version {}", alloc.name, alloc.node_name, alloc.version()),
+    };
     html! {
         label.log-task id={ "log-" (alloc.id) "-" (link::escape(name)) } title={ (name) " of " (place) }
             data-alloc=(alloc.id) data-task=(name) data-label=(label) data-finished=(state.finished_at)

@@ -41,6 +41,15 @@ pub(super) fn of_job(allocs: &[Allocation], now: i64) -> Vec<&Allocation> {
     started
 }
 
+/// Returns the newest allocation that has exited, and is not among those `shown`.
+pub(super) fn replaced<'a>(
+    allocs: &'a [Allocation],
+    shown: &[&Allocation],
+) -> Option<&'a Allocation> {
+    let exited = allocs.iter().filter(|it| it.has_exited() && !it.task_states.is_empty());
+    exited.filter(|it| shown.iter().all(|other| other.id != it.id)).max_by_key(|it| it.create_index)
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

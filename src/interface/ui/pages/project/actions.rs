@@ -11,7 +11,7 @@ use super::change::Change;
 use super::{explained, may_submit, plan, read_to_edit, url};
 use crate::context::Context;
 use crate::error::{Result, UiError};
-use crate::html::{Action, Icon, dialog, open_dialog};
+use crate::html::{Action, Icon, dialog};
 use crate::pages::jobs::{self, quoted, target};
 use crate::response::Outcome;
 
@@ -32,8 +32,6 @@ pub(crate) async fn buttons(cx: &Context, job: &JobReport) -> Markup {
     html! {
         @if job.stop || job.count("stopped") > 0 { (start.allowed(may_submit(cx, namespace))) }
         @if !job.stop { (wake) (restart) (stop) }
-        (open_dialog("delete-project", Icon::TRASH, "Delete", may_stop))
-        @if may_stop { (delete_dialog(cx)) }
     }
 }
 
@@ -41,9 +39,10 @@ pub(super) fn may_restart(cx: &Context, namespace: &str) -> bool {
     cx.allows(Permission::In(namespace, &[Capability::AllocLifecycle]))
 }
 
-fn delete_dialog(cx: &Context) -> Markup {
-    let text = "Its services stop. Its Compose file, its values and all its versions are deleted. \
-                To keep them, stop the project instead.";
+pub(super) fn delete_dialog(cx: &Context) -> Markup {
+    let text = "Its services stop, and its domains are no longer served. Its Compose file and values \
+                stay stored until 90 days after its data is gone. While the data is kept, a new app \
+                of this name gets it back, with the passwords. Host folders and backups stay.";
     let fields = html! {
         fieldset.stack.tight {
             legend { "What should happen to its volumes?" }
@@ -92,8 +91,11 @@ pub(super) async fn delete(cx: &Context) -> Result<Outcome> {
     };
     let call = cx.at(calls::delete_project).given(&[("volumes", volumes)]);
     let applied = cx.api.call(call).await.map_err(explained)?;
-    let warnings: Vec<String> =
-        applied.warnings.iter().map(|it| plan::problem(it, &[]).message).collect();
+    let warnings: Vec<String> = applied
+        .warnings
+        .iter()
+        .map(|it| super::wording::plain(&plan::problem(it, &[]).message))
+        .collect();
     let effect = if warnings.is_empty() { effect.to_owned() } else { warnings.join("\n") };
     Ok(Outcome::done(format!("Deleted {}. {effect}", quoted(cx))).then_go("/ui/"))
 }

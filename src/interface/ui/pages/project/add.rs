@@ -48,14 +48,14 @@ fn ways() -> Markup {
 /// Returns the content for a cluster without jobs.
 pub(crate) fn first_app(cx: &Context) -> Markup {
     if !may_add(cx) {
-        let text = html! { p { "Apps appear here when an operator adds them." } };
+        let text = html! { p { "Apps appear here when an Operator or an Admin adds them." } };
         return empty(Icon::JOBS, "No apps yet", &text);
     }
     html! { section #first-app.stack { .section-title { h2 { "Add an app" } } (ways()) } }
 }
 
 pub(super) fn page(cx: &Context) -> impl Future<Output = Result<Page>> {
-    let denied = html! { p { "Ask an administrator for the right to run apps." } };
+    let denied = html! { p { "Ask an Admin for the role Operator." } };
     let body = if may_add(cx) { ways() } else { empty(Icon::LOCK, "You cannot add apps", &denied) };
     let subtitle = html! { span { "Choose where it comes from" } };
     let page = Page::new(Section::JOBS, "Add an app").subtitle(subtitle).body(body);

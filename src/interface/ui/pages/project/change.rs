@@ -23,7 +23,7 @@ use crate::link;
 use crate::response::Outcome;
 
 /// ID of the [`dialog`].
-pub(super) const DIALOG: &str = "plan-dialog";
+pub(crate) const DIALOG: &str = "plan-dialog";
 
 /// An edit of a project, as a form describes it.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub(super) struct Change<'a> {
 }
 
 /// Returns the dialog that opens with a plan. It is the target of forms without an editor.
-pub(super) fn dialog() -> Markup {
+pub(crate) fn dialog() -> Markup {
     html! { dialog.dialog id=(DIALOG) aria-label="Plan" data-widget="result-dialog" data-keep {} }
 }
 
@@ -155,14 +155,14 @@ impl<'a> Proposal<'a> {
             input type="hidden" name="index" value=(number);
             input type="hidden" name="replaces" value=(cx.form.get("replaces"));
             button #apply.button.primary formaction={ (plan_path(cx)) "/apply" } disabled[!is_allowed]
-                title=[(!is_allowed).then_some("Your token does not allow this")] { (Icon::PLAY) "Apply" }
+                title=[(!is_allowed).then_some("Your role does not allow this")] { (Icon::PLAY) "Apply" }
         };
         let cause = if cx.form.get("planned") == self.digest {
             "A risk needs your confirmation."
         } else if cx.form.get("index") == number.to_string() {
             "The form changed after the plan."
         } else {
-            "The project changed after the plan."
+            "The app changed after the plan."
         };
         html! {
             @if plan_path(cx) != cx.path {
@@ -188,7 +188,7 @@ pub(super) async fn refusal(cx: &Context, view: &View, edit: &Edit) -> Result<Op
         return Ok(None);
     }
     Ok(Some(Outcome::show(html! {
-        (notice(Tone::Bad, "The project changed while you were editing", &html! {
+        (notice(Tone::Bad, "The app changed while you were editing", &html! {
             p {
                 "Version " (version.number) " has a different " (format::truncate(&names.join(", "), 300))
                 ". Nothing was applied, and your text is still here."

@@ -8,10 +8,10 @@ use maud::{Markup, Render as _, html};
 use stead_api_client::v1;
 use stead_compose::convert::{Domain, PublicPort};
 use stead_compose::record::{Edit, View};
-use stead_view::{DnsState, IngressRoute, IngressStatus};
+use stead_view::{DnsState, IngressRoute};
 
 use super::change::{self, Change};
-use super::{frame, may_edit, read_to_edit, url};
+use super::{frame, login, may_edit, message, read_to_edit, url, wording};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::layout::digest;
@@ -67,21 +67,26 @@ fn invalid(message: &str) -> UiError {
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let (view, page) = frame(cx, "Domains").await?;
     let (namespace, name) = target(cx);
-    let call = v1::ingress().given(&[("namespace", namespace), ("job", name)]).read_as();
-    let status: Option<IngressStatus> = cx.api.optional(call).await?;
-    let is_disabled = status.as_ref().is_some_and(|status| !status.enabled);
-    let status = status.unwrap_or_default();
-    let sleep = super::sleep::card(cx, &view).await?;
+    let call = v1::ingress().given(&[("namespace", namespace), ("job", name)]);
+    let report = cx.api.optional(call).await?;
+    let is_disabled = report.as_ref().is_some_and(|it| !it.status.enabled);
+    let mut report = report.unwrap_or_default();
+    let job = super::job(cx).await;
+    let status = &mut report.status;
+    let texts = status.routes.iter_mut().flat_map(|it| [&mut it.explanation, &mut it.hint]);
+    for text in texts.chain(status.problems.iter_mut().map(|it| &mut it.message)) {
+        *text = wording::plain(text);
+    }
+    let protection = |address: &str| login::cell(cx, &view, job.as_ref(), &report, address);
     Ok(page.refresh(REFRESH_INTERVAL).body(html! {
         @if is_disabled {
             (notice(Tone::Warning, "Domains are not served", &html! {
                 p { "The ingress is disabled. " a href=(Section::INGRESS.url) { "See how to enable it" } "." }
             }))
         }
-        (ingress::problems(&status))
-        #domains.project-domains { (domains(cx, &view, &status.routes)) }
+        (ingress::problems(&report.status))
+        #domains.project-domains { (domains(cx, &view, &report.status.routes, &protection)) }
         #public-ports { (public_ports(cx, &view)) }
-        (sleep)
         @if may_edit(cx, &view) { (dialogs(cx, &view)) (change::dialog()) }
     }))
 }
@@ -102,21 +107,34 @@ fn host_name(address: &str) -> &str {
     address.split('/').next().unwrap_or(address)
 }
 
-fn domains(cx: &Context, view: &View, routes: &[IngressRoute]) -> Markup {
+fn domains(
+    cx: &Context,
+    view: &View,
+    routes: &[IngressRoute],
+    protection: &dyn Fn(&str) -> Markup,
+) -> Markup {
     let (mut hosts, mut rows) = (Vec::new(), Vec::new());
     for entry in &view.definition.domains {
         let Ok(domain) = entry.parse::<Domain>() else { continue };
         let remove = remove_button(cx, view, "remove", entry);
-        rows.push(row(cx, routes, &domain.host, &format!("To {}", destination(&domain)), &remove));
+        let note = format!("To {}", destination(&domain));
+        rows.push(row(cx, routes, &domain.host, &note, &protection(&domain.host), &remove));
         hosts.push(host_name(&domain.host).to_owned());
     }
     for host in routes.iter().flat_map(|route| &route.hosts) {
         if !hosts.contains(host) {
-            rows.push(row(cx, routes, host, "Not set on this page", &Markup::default()));
+            rows.push(row(
+                cx,
+                routes,
+                host,
+                "From the Compose file",
+                &protection(host),
+                &Markup::default(),
+            ));
             hosts.push(host.clone());
         }
     }
-    let head = html! { th { "Domain" } th { "DNS" } th { "Certificate" } th.end { span.visually-hidden { "Actions" } } };
+    let head = html! { th { "Domain" } th { "Protection" } th { "DNS" } th { "Certificate" } th.end { span.visually-hidden { "Actions" } } };
     let body = html! {
         @if rows.is_empty() {
             p.muted { "No domain yet. With one, the app is served over HTTPS, and its certificate renews by itself." }
@@ -131,7 +149,14 @@ fn domains(cx: &Context, view: &View, routes: &[IngressRoute]) -> Markup {
     )
 }
 
-fn row(cx: &Context, routes: &[IngressRoute], address: &str, note: &str, end: &Markup) -> Markup {
+fn row(
+    cx: &Context,
+    routes: &[IngressRoute],
+    address: &str,
+    note: &str,
+    protection: &Markup,
+    end: &Markup,
+) -> Markup {
     let (host, id) = (host_name(address), format!("dns-{}", digest(address)));
     let own = || routes.iter().filter(|route| route.hosts.iter().any(|it| it == host));
     let certificate = own().flat_map(|route| &route.certificates).find(|it| it.name == host);
@@ -146,6 +171,7 @@ fn row(cx: &Context, routes: &[IngressRoute], address: &str, note: &str, end: &M
     html! {
         tr id={ "row-" (id) } {
             td { (external_link(served.map_or("", String::as_str), address)) small { (note) } }
+            td data-label="Protection" { (protection) }
             td data-label="DNS" {
                 @if own().next().is_some() {
                     (cluster::lazy(&id, &check, &html! { span.muted { "Checking…" } }))
@@ -157,7 +183,7 @@ fn row(cx: &Context, routes: &[IngressRoute], address: &str, note: &str, end: &M
                 @if let Some(certificate) = certificate {
                     (ingress::certificate_badge(certificate))
                     @if certificate.source == "local" { small { "From this server's own authority. Browsers warn until they trust it." } }
-                    @for text in [&certificate.explanation, &certificate.hint] { small { (ingress::message(text)) } }
+                    @for text in [&certificate.explanation, &certificate.hint] { small { (message(text)) } }
                 } @else {
                     (format::none())
                 }
@@ -234,7 +260,7 @@ fn dialogs(cx: &Context, view: &View) -> Markup {
     let domain = html! {
         (field("Domain", &html! {
             input name="host" required maxlength="500" placeholder="photos.example.com" autocapitalize="off" autocomplete="off" spellcheck="false";
-        }, "Anyone who reaches this name can open the service."))
+        }, "Anyone who reaches this name can open the service, unless its login is on."))
         (field("Service", &html! {
             select name="service" {
                 @for (name, ports) in &services {

@@ -25,7 +25,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         (missing(&view, &Markup::default()))
         @if may_edit(cx, &view) { (form(cx, &view)) } @else {
             (card("Values", &html! {
-                p.muted { @if names.is_empty() { "The project has no values." } @else { "You may see the names, but not change the values." } }
+                p.muted { @if names.is_empty() { "The app has no values." } @else { "You may see the names, but not change the values." } }
                 @if !names.is_empty() { ul.rows { @for name in names.keys() { li.mono { (format::truncate(name, 200)) } } } }
             }))
         }
@@ -46,6 +46,15 @@ fn form(cx: &Context, view: &View) -> Markup {
     let rows = html! {
         p.muted { "The Compose file uses a value as " code { "${NAME}" } ", or all of them with " code { "env_file: .env" } ". They are stored encrypted." }
         .stack.tight data-widget="variables" data-keep={ "opened=" (version) } data-reveal=(url(cx, "/environment/reveal")) {
+            @if !names.is_empty() {
+                .toolbar {
+                    label.search {
+                        (Icon::SEARCH)
+                        input type="search" placeholder="Search values" aria-label="Search values" autocomplete="off";
+                    }
+                    button.button type="button" data-do="load-all" { (Icon::EYE) "Show all" }
+                }
+            }
             ul.variable-rows.project-values {
                 @for name in &view.missing_values { (new_row(name)) }
                 @for name in names.keys() { (stored_row(name)) }
@@ -65,7 +74,7 @@ fn form(cx: &Context, view: &View) -> Markup {
                     summary { "Paste a .env file " span.muted { "adds and replaces values, and deletes none" } }
                     (editor("env", "Values of .env", ""))
                 }
-                .toolbar { (plan_button(true)) }
+                .toolbar.in-reach { (plan_button(true)) }
             }
             (output(true, &Markup::default(), &empty(Icon::EYE, "Plan shows what would change", &help)))
         }
@@ -111,7 +120,7 @@ pub(super) async fn reveal(cx: &Context) -> Result<Outcome> {
     let call = cx.at(calls::project).with("version", &version).query(link::SHOWN);
     let mut view = cx.api.call(call).await?;
     let value = view.definition.values.0.remove(cx.form.get("item"));
-    let value = value.ok_or_else(|| UiError::not_found("The project has no such value."))?;
+    let value = value.ok_or_else(|| UiError::not_found("The app has no such value."))?;
     Ok(Outcome::show(html! { (Value::from(value).to_string()) }))
 }
 

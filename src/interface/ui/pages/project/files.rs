@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use maud::{Markup, html};
-use stead_api_client::v1;
+
 use stead_compose::record::{Definition, Edit, MAIN_FILE, Source, View};
 use stead_plan::point::Image;
-use stead_view::short_image;
 
 use super::change::{self, Change, text};
+use super::wording::without_digests;
 use super::{frame, may_edit, paste, read_to_edit, url};
 use crate::context::Context;
 use crate::error::{Result, UiError};
@@ -89,14 +89,14 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
 
 /// Names the images that an update or a restore has put in place of those in the files.
 async fn overrides(cx: &Context) -> Markup {
-    let json = cx.api.call(cx.at(v1::job).json()).await.ok();
-    let job = json.and_then(|json| stead_api::job::Job::decode(json).ok());
-    // The priority is not used.
-    let mut images = job.map(|it| Image::all(&it.0.canonical(50))).unwrap_or_default();
-    images.retain(|it| it.written != it.reference);
+    let mut images = super::job(cx).await.as_ref().map(Image::all).unwrap_or_default();
+    images.retain(|it| {
+        without_digests(&it.written) != without_digests(&it.reference)
+            || (it.written.contains('@') && it.written != it.reference)
+    });
     let body = html! {
         @for it in &images {
-            p { (it.task) " uses " code { (short_image(&it.reference)) } " in place of " code { (short_image(&it.written)) } "." }
+            p { (it.task) " uses a build of " code { (without_digests(&it.reference)) } " in place of " code { (without_digests(&it.written)) } "." }
         }
         small { "An override comes from an update or a restore, and lasts until the file names another image." }
     };
@@ -129,7 +129,7 @@ fn origin(view: &View) -> Markup {
                 }))
             }
         }
-        @if view.is_redacted { p.muted { "Passwords and other values are hidden, because you may not read this project's secrets." } }
+        @if view.is_redacted { p.muted { "Passwords and other values are hidden, because you may not read this app's secrets." } }
     }
 }
 

@@ -7,6 +7,7 @@ use stead_compose::record::{Definition, Effect, Line, Subject, View};
 use stead_plan::api::{self, Event, Plan, Request, Undo};
 
 use super::change::{self, Proposal, text};
+use super::wording::without_digests;
 use super::{
     files, for_app, frame, may_edit, nanos, plan, progress, read_to_edit, read_version, url,
 };
@@ -76,7 +77,7 @@ fn row(cx: &Context, view: &View, event: &Event) -> Markup {
                 } @else { "Backup" }
             }
             td.job-name {
-                (format::capitalize(&format::truncate(&event.cause, 120)))
+                (format::capitalize(&format::truncate(&without_digests(&event.cause), 120)))
                 @if event.has_failed { " " (badge(Tone::Bad, "Failed")) }
                 small {
                     (format::ago(nanos(event.time), cx.now))
@@ -167,7 +168,7 @@ pub(super) async fn undo(cx: &Context) -> Result<Outcome> {
             div { button.button.small formnovalidate { "Update the plan" } }
         }
         (details)
-        @if files::require_own_files(&view).is_err() { p.muted { "The next deployment from the project's source replaces its files again." } }
+        @if files::require_own_files(&view).is_err() { p.muted { "The next deployment from the app's source replaces its files again." } }
     };
     Ok(change::in_dialog(cx, &body))
 }

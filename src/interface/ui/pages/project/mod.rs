@@ -7,16 +7,20 @@ pub(crate) mod add;
 mod change;
 mod domains;
 mod environment;
+mod events;
 pub(crate) mod files;
 mod frame;
 mod history;
+mod login;
 pub(crate) mod overview;
 mod paste;
 pub(crate) mod plan;
 mod progress;
+mod settings;
 mod sleep;
 pub(crate) mod standby;
 mod top_level;
+pub(crate) mod wording;
 
 use axum::http::StatusCode;
 use stead_api_client::{Call, v1};
@@ -28,6 +32,7 @@ use stead_sys::error::split_hint;
 
 pub(crate) use self::actions::buttons;
 pub(crate) use self::add::may_add;
+pub(crate) use self::change::{DIALOG as PLAN_DIALOG, dialog as plan_dialog};
 pub(crate) use self::frame::frame;
 use super::jobs::target;
 use crate::context::Context;
@@ -56,6 +61,10 @@ pub(super) const ROUTES: &[Route] = &[
     action!("projects/*/domains", domains::submit),
     action!("projects/*/domains/apply", domains::submit),
     raw!("projects/*/domains/dns", domains::dns),
+    action!("projects/*/login", login::submit),
+    action!("projects/*/login/apply", login::submit),
+    page!("projects/*/events", events::page),
+    page!("projects/*/settings", settings::page),
     action!("projects/*/sleep", sleep::submit),
     action!("projects/*/sleep/apply", sleep::submit),
     action!("projects/*/standby", standby::submit),
@@ -102,7 +111,7 @@ async fn read(cx: &Context) -> Result<View> {
         if !error.is_not_found() {
             return error;
         }
-        UiError::not_found(format!("There is no project “{}”.", format::truncate(target(cx).1, 80)))
+        UiError::not_found(format!("There is no app “{}”.", format::truncate(target(cx).1, 80)))
     })
 }
 
@@ -111,11 +120,16 @@ async fn read_to_edit(cx: &Context) -> Result<View> {
     let view = read(cx).await?;
     if !may_edit(cx, &view) {
         let error = UiError::new(StatusCode::FORBIDDEN, "Permission denied");
-        return Err(
-            error.hint("Changing a project needs the rights to run it and to read its values.")
-        );
+        return Err(error.hint("Ask an Admin to change this app."));
     }
     Ok(view)
+}
+
+/// Reads the job of the requested project in full.
+async fn job(cx: &Context) -> Option<stead_model::Job> {
+    let json = cx.api.call(cx.at(v1::job).json()).await.ok()?;
+    // The priority is not used.
+    Some(stead_api::job::Job::decode(json).ok()?.0.canonical(50))
 }
 
 /// Reads a version of the requested project.
@@ -140,12 +154,18 @@ pub(crate) async fn all(cx: &Context) -> Vec<Summary> {
 }
 
 /// Moves the remedy in an error of the project routes to a line of its own.
-fn explained(error: UiError) -> UiError {
-    let (message, hint) = split_hint(&error.message);
-    let hint = hint.map(format::capitalize).or(error.hint);
+pub(super) fn explained(error: UiError) -> UiError {
+    let text = wording::plain(&error.message);
+    let (message, hint) = split_hint(&text);
+    let hint = hint.map(format::capitalize).or(error.hint.as_deref().map(wording::plain));
     UiError { status: error.status, message: format::capitalize(message), hint }
 }
 
 fn nanos(seconds: i64) -> i64 {
     seconds.saturating_mul(1_000_000_000)
+}
+
+/// Renders a server's message and its hint in an app's terms.
+fn message(text: &str) -> maud::Markup {
+    super::ingress::message(&wording::plain(text))
 }

@@ -8,22 +8,25 @@ use stead_api_client::v1;
 use stead_compose::record::{Version, View};
 use stead_model::acl::{Capability, Permission};
 use stead_model::container::Container;
-use stead_view::{Allocation, Job, TaskState};
+use stead_view::{Allocation, IngressRoute, IngressStatus, Job, TaskState, failures};
 
 use super::frame::assessed_frame;
-use super::{actions, change, environment, may_edit, progress, url};
+use super::{actions, change, environment, may_edit, message, progress, url};
 use crate::context::Context;
 use crate::error::Result;
 use crate::graph::{self, Subject};
 use crate::html::layout::digest;
-use crate::html::{Action, Icon, Page, Section, Tone, badge, card, facts, format, notice};
+use crate::html::{
+    Action, Icon, Page, Section, Tone, badge, card, card_with, facts, format, notice,
+};
 use crate::link;
 use crate::pages::allocations::health;
 use crate::pages::ingress;
-use crate::pages::jobs::{self, deployments, groups, summary};
+use crate::pages::jobs::{self, groups, summary};
 
 /// Maximum number of rows for the replicas of one service.
 const MAX_REPLICAS: usize = 8;
+const MAX_NOTICES: usize = 6;
 /// Interval at which a countdown is rendered again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -53,51 +56,57 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         cx.api.optional(cx.at(v1::job_allocs).with("resources", "true")).await?.unwrap_or_default();
     let containers = cx.api.optional(cx.at(v1::job_containers)).await?.unwrap_or_default();
     let nodes: Vec<&str> = allocs.iter().map(|alloc| alloc.node_id.as_str()).collect();
-    // The states of the services describe a deployment that needs no decision.
-    let waits = assessed.health.problems.iter().any(summary::awaits_decision);
-    let deployment = match assessed.job.deployment.as_ref().filter(|_| waits) {
-        Some(deployment) => deployments::card(cx, deployment).await,
-        None => Markup::default(),
-    };
+    let routes = ingress::routes(cx, namespace, id).await;
     let problems = summary::problems(cx, &assessed).await;
-    let notes = crate::pages::catalog::notes_card(cx, &view).await;
+    let notes = crate::pages::catalog::notes_card(&view);
     let (held_update, updates) = crate::pages::updates::card(cx, namespace, id).await;
     let addresses = summary::addresses(cx, &assessed, &allocs).await;
     let usage = if nodes.is_empty() {
         Markup::default()
     } else {
-        graph::usage(cx, Subject::Job { namespace, id, nodes: &nodes }).await
+        graph::usage(cx, Subject::Job { namespace, id, nodes: &nodes, is_app: true }).await
     };
     Ok(page.body(html! {
         (progress.unwrap_or_default())
         (held_commit)
         (held_update)
         (problems)
-        (notices(cx, &view))
-        (summary::task_notices(&allocs))
+        (notices(cx, &view, &allocs, &routes))
         (environment::missing(&view, &html! { a href=(url(cx, "/environment")) { "Open the environment" } }))
-        (deployment)
         #summary.split {
             .stack { (services(cx, &view, job.as_ref(), &allocs, &containers)) (notes) (updates) }
             .stack {
                 (addresses)
                 (standby)
                 (repository)
-                (details(cx, &view, job.is_some(), &allocs))
+                (details(cx, &view, &allocs))
             }
         }
         (usage)
+        (change::dialog())
     }))
 }
 
-fn notices(cx: &Context, view: &View) -> Markup {
+fn notices(cx: &Context, view: &View, allocs: &[Allocation], routes: &IngressStatus) -> Markup {
     let deploy =
         Action::new("Plan a deployment", url(cx, "/deploy")).small().target(change::DIALOG);
     let body = html! {
-        @for text in &view.notices { p { (ingress::message(text)) } }
+        @for text in &view.notices { p { (message(text)) } }
         .buttons { (deploy.allowed(may_edit(cx, view))) }
     };
-    html! { @if !view.notices.is_empty() { (notice(Tone::Warning, "Check this project", &body)) (change::dialog()) } }
+    html! { @if !view.notices.is_empty() { (notice(Tone::Warning, "Check this app", &body)) }
+    @if let Some(route) = routes.routes.iter().find(|it| it.status == IngressRoute::FAILED) {
+        (notice(Tone::Bad, "A domain is not served", &html! {
+            p { (message(&route.explanation)) }
+            .buttons { a.button.small href=(url(cx, "/domains")) { "Check the domains" } }
+        }))
+    }
+    @for (kind, text) in failures::notices(allocs).iter().take(MAX_NOTICES) {
+        (notice(Tone::Info, &format::capitalize(&kind.to_lowercase()), &html! {
+            p { (message(text)) }
+            .buttons { a.button.small href=(url(cx, "/compose")) { "Go to the Compose file" } }
+        }))
+    } }
 }
 
 fn services(
@@ -148,12 +157,15 @@ fn services(
             @if own.len() > MAX_REPLICAS { li.muted { "and " (format::count(own.len() - MAX_REPLICAS, "more replica")) } }
         });
     }
-    card("Services", &html! { ul #services.rows { @for row in &rows { (row) } } })
+    let events = html! { a href=(url(cx, "/events")) { "Events" } };
+    card_with("Services", &events, &html! { ul #services.rows { @for row in &rows { (row) } } })
 }
 
 fn buttons(cx: &Context, alloc: &Allocation, name: &str, state: &TaskState) -> Markup {
     let (namespace, base) = (jobs::target(cx).0, link::alloc(&alloc.id));
     let of_task = |url: &str| link::with_query(url, &[("task", name)]);
+    let shell = [("service", name), ("container", format::short_id(&alloc.id))];
+    let shell = link::with_query(&url(cx, "/shell"), &shell);
     let restart = Action::new("Restart", format!("{base}/restart"))
         .icon(Icon::RESTART)
         .small()
@@ -168,7 +180,7 @@ fn buttons(cx: &Context, alloc: &Allocation, name: &str, state: &TaskState) -> M
             a.button.small href=(of_task(&url(cx, "/logs"))) { (Icon::LOGS) "Logs" }
             @if state.accepts_exec() {
                 @if cx.allows(Permission::In(namespace, &[Capability::AllocExec])) {
-                    a.button.small href=(of_task(&format!("{base}/terminal"))) { (Icon::TERMINAL) "Shell" }
+                    a.button.small href=(shell) { (Icon::TERMINAL) "Shell" }
                 }
                 (restart)
             }
@@ -176,9 +188,9 @@ fn buttons(cx: &Context, alloc: &Allocation, name: &str, state: &TaskState) -> M
     }
 }
 
-fn details(cx: &Context, view: &View, has_job: bool, allocs: &[Allocation]) -> Markup {
+fn details(cx: &Context, view: &View, allocs: &[Allocation]) -> Markup {
     let (summary, newest) = (&view.summary, allocs.iter().max_by_key(|alloc| alloc.create_index));
-    let job = link::job(&summary.namespace, &summary.name);
+
     let needs_domain = view.definition.domains.is_empty() && may_edit(cx, view);
     let rows = [
         ("Domain", html! { @if needs_domain { a href=(url(cx, "/domains")) { "Add a domain" } } }),
@@ -187,11 +199,6 @@ fn details(cx: &Context, view: &View, has_job: bool, allocs: &[Allocation]) -> M
         (
             "Node",
             html! { @if let Some(alloc) = newest { (format::truncate(&alloc.node_name, 60)) } },
-        ),
-        ("Reach", crate::pages::reach::app_link(&summary.namespace, &summary.name)),
-        (
-            "Advanced",
-            html! { @if has_job { a href={ (job) "/allocations" } { "Allocations and events" } } },
         ),
     ];
     card("Details", &facts(&rows))

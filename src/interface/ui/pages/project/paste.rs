@@ -36,9 +36,9 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         html! { input type="text" name=(name) placeholder=(example) spellcheck="false" autocapitalize="off" autocomplete="off"; }
     };
     let help =
-        html! { p { "A folder such as " code { "./data" } " becomes a volume of the project." } };
+        html! { p { "A folder such as " code { "./data" } " becomes a volume of the app." } };
     let options = html! {
-        (field("Project name", &input("name", "photos"), "Not needed if the file has a name."))
+        (field("App name", &input("name", "photos"), "Not needed if the file has a name."))
         (field("Domain", &input("domains", "photos.example.com"), "Optional. The app is served there over HTTPS."))
         details.run-variables {
             summary { "More options" }
@@ -59,10 +59,10 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
                 }
                 .toolbar { (file_picker()) (namespace) (plan_button(is_allowed)) }
             }
-            (output(is_allowed, &card("Project", &options), &empty(Icon::EYE, "Plan shows what would change", &help)))
+            (output(is_allowed, &card("App", &options), &empty(Icon::EYE, "Plan shows what would change", &help)))
         }
     };
-    Ok(Page::new(Section::JOBS, "Run a Compose project")
+    Ok(Page::new(Section::JOBS, "Add a Compose app")
         .crumb("Add an app", "/ui/apps/new")
         .subtitle(
             html! { span { "Paste a Compose file. Nothing changes until you apply the plan." } },
@@ -147,7 +147,7 @@ fn edit_public(entries: &mut Vec<String>, text: &str) -> Result<()> {
         if entries.len() == before {
             let message =
                 format!("“{}” is not in the list of public ports.", format::truncate(ports, 80));
-            return Err(UiError::invalid(message).hint("The project's Domains tab has the list."));
+            return Err(UiError::invalid(message).hint("The app's Domains tab has the list."));
         }
     }
     Ok(())
@@ -158,9 +158,7 @@ pub(super) async fn submit(cx: &Context) -> Result<Outcome> {
     // The API checks this too, but only after the file has been loaded here.
     if !may_submit(cx, namespace) && !cx.allows(Permission::In(namespace, &[Capability::PlanJob])) {
         let error = UiError::new(StatusCode::FORBIDDEN, "Permission denied");
-        return Err(
-            error.hint("Running a project needs the capability submit-job in its namespace.")
-        );
+        return Err(error.hint("Adding an app needs the role Operator or Admin."));
     }
     let [source, env] = ["source", "env"].map(|name| cx.form.get(name).replace("\r\n", "\n"));
     if source.trim().is_empty() {
@@ -173,7 +171,7 @@ pub(super) async fn submit(cx: &Context) -> Result<Outcome> {
     let name = match (cx.form.get("name").trim(), &outline) {
         ("", Err(errors)) => return Ok(rejected(errors)),
         ("", Ok(outline)) if outline.name == UNNAMED => {
-            return Err(UiError::invalid("Enter a project name."));
+            return Err(UiError::invalid("Enter an app name."));
         }
         ("", Ok(outline)) => outline.name.clone(),
         (name, _) => name.to_owned(),
@@ -192,7 +190,7 @@ pub(super) async fn submit(cx: &Context) -> Result<Outcome> {
         ..View::default()
     });
     files::require_own_files(&view)
-        .map_err(|error| error.hint("Change them there, or choose another project name."))?;
+        .map_err(|error| error.hint("Change them there, or choose another app name."))?;
     let service = match cx.form.get("service").trim() {
         "" => web_service(&services),
         service => Ok(service),
@@ -204,7 +202,7 @@ pub(super) async fn submit(cx: &Context) -> Result<Outcome> {
     let path = files::main_file(&view.definition);
     let details = html! {
         @if view.summary.version.number > 0 {
-            (notice(Tone::Warning, "This project exists", &html! { p { "Apply replaces its Compose file. Its other values, domains and volumes stay." } }))
+            (notice(Tone::Warning, "This app exists", &html! { p { "Apply replaces its Compose file. Its other values, domains and volumes stay." } }))
             (files::diff(&view.definition, path, &source))
         }
     };

@@ -6,10 +6,9 @@ use maud::{Markup, html};
 use stead_compose::record::Version;
 use stead_plan::api::{self, Progress, Status};
 
-use super::{for_app, nanos};
+use super::{for_app, message, nanos, url};
 use crate::context::Context;
 use crate::html::{Tone, format, notice};
-use crate::pages::ingress;
 
 /// The list of changes has no blocking query.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
@@ -20,7 +19,17 @@ pub(super) async fn latest(cx: &Context, current: &Version) -> Option<Markup> {
     let all = cx.api.call(for_app(cx, api::changes())).await.ok()?;
     let change = all.iter().find(|it| it.status == Status::Running).or_else(|| all.first())?;
     let (tone, title) = heading(change, current)?;
-    let body = html! { p { (ingress::message(&change.text)) } small { "Started " (format::ago(change.started, cx.now)) } };
+    let body = html! { p { (message(&change.text)) } small { "Started " (format::ago(change.started, cx.now)) }
+    @if change.status != Status::Running {
+        .buttons {
+            @if current.number == 0 {
+                a.button.small href="/ui/apps/new" { "Add it again" }
+            } @else {
+                a.button.small href=(url(cx, "/logs")) { "Read the logs" }
+                a.button.small href=(url(cx, "/history")) { "See what changed" }
+            }
+        }
+    } };
     Some(html! { #change role="status" { (notice(tone, title, &body)) } })
 }
 

@@ -1,4 +1,4 @@
-//! The sleep settings on the tab "Domains". They are top-level keys of the Compose file.
+//! The sleep settings on the tab "Settings". They are top-level keys of the Compose file.
 
 use maud::{Markup, html};
 use stead_api_client::v1;
@@ -75,5 +75,5 @@ pub(super) async fn submit(cx: &Context) -> Result<Outcome> {
             meta.insert(IGNORE_PATHS_META.to_owned(), paths.join(","));
         }
     }
-    top_level::submit(cx, &view, &KEYS, &meta, "Changed the sleep settings", "/domains").await
+    top_level::submit(cx, &view, &KEYS, &meta, "Changed the sleep settings", "/settings").await
 }

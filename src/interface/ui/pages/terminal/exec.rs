@@ -74,6 +74,6 @@ pub(super) async fn connect(api: &Api, path: &str) -> Result<Connection, String>
             })
         }
         Some(Err(error)) => Err(format!("Failed to start the command: {error}.")),
-        None => Err("The allocation's node did not respond.".to_owned()),
+        None => Err("The node did not respond.".to_owned()),
     }
 }

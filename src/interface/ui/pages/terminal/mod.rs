@@ -28,6 +28,7 @@ use crate::route::{Route, page, raw};
 pub(super) const ROUTES: &[Route] = &[
     page!("allocations/*/terminal", page::show),
     raw!("allocations/*/terminal/socket", socket::upgrade),
+    page!("projects/*/shell", page::of_project),
     page!("jobs/*/actions", actions::show),
     raw!("jobs/*/actions/socket", socket::upgrade_for_action),
     // Nomad's paths: the job, the group and the task.

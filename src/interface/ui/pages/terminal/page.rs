@@ -1,4 +1,4 @@
-//! The terminal's page, which starts nothing until the user connects.
+//! The terminal of an allocation, which starts nothing until the user connects, and an app's shell.
 
 use axum::http::request::Parts;
 use axum::response::Response;
@@ -10,10 +10,13 @@ use super::exec;
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{Icon, Page, empty, format, link_button};
-use crate::pages::allocations;
+use crate::pages::{allocations, project};
 use crate::{link, response};
 
 const MAX_COMMAND_CHARS: usize = 1_000;
+
+pub(super) const NEEDED_ROLE: &str =
+    "A shell needs the role Operator, or Admin for an app with access to the host.";
 /// The keys that phone keyboards lack: the label, the accessible name, and `KeyboardEvent.key`.
 const TOUCH_KEYS: [(&str, &str, &str); 7] = [
     ("Esc", "Esc", "Escape"),
@@ -54,7 +57,7 @@ pub(super) async fn show(cx: &Context) -> Result<Page> {
             }
         }
         // Always present, so that a session's output outlasts its task.
-        (terminal(&alloc, &running, selected))
+        (terminal(&alloc.id, &picker(&running, selected), None))
     };
     Ok(page.body(body).full_height())
 }
@@ -86,24 +89,77 @@ fn not_running(alloc: &Allocation) -> Markup {
     empty(Icon::TERMINAL, "No task is running", &text)
 }
 
-fn terminal(alloc: &Allocation, running: &[&str], selected: Option<&str>) -> Markup {
-    let socket = format!("{}/terminal/socket", link::alloc(&alloc.id));
+/// `projects/*/shell`.
+pub(super) async fn of_project(cx: &Context) -> Result<Page> {
+    let (view, page) = project::frame(cx, "Shell").await?;
+    let allocs = cx.api.optional(cx.at(v1::job_allocs)).await?.unwrap_or_default();
+    let mut running = Vec::new();
+    for alloc in allocs.iter().filter(|it| !it.has_exited()) {
+        running.extend(running_tasks(alloc).map(|name| (name, alloc.id.as_str())));
+    }
+    let (service, container) = (cx.query.get("service"), cx.query.get("container"));
+    // The default is a service with a port. No other service stands in for a requested one.
+    running.retain(|it| service.is_empty() || it.0 == service);
+    running.sort_by_key(|&(name, id)| {
+        (!id.starts_with(container), view.services.get(name).is_none_or(Vec::is_empty), name)
+    });
+    let (name, id) = running.first().copied().unwrap_or((service, ""));
+    let is_allowed = !id.is_empty() && cx.api.may(exec::call(id, name, &[])).await;
+    // A link on another site must not direct the keyboard into a shell.
+    // Over plain HTTP, browsers send only the referrer.
+    let connects = is_allowed
+        && match cx.header("sec-fetch-site") {
+            "" => cx.header("referer").split('/').nth(2) == Some(cx.host()),
+            site => matches!(site, "same-origin" | "none"),
+        };
+    let app = link::project(&view.summary.namespace, &view.summary.name);
+    Ok(page.full_height().body(html! {
+        #shell-services {
+            nav.segments aria-label="Services" {
+                @for one in view.services.keys() {
+                    a href=(link::with_query(&cx.path, &[("service", one)])) aria-current=[(one == name).then_some("true")] {
+                        (format::truncate(one, 40))
+                    }
+                }
+            }
+        }
+        @if id.is_empty() {
+            #terminal-unavailable {
+                (empty(Icon::TERMINAL, "The service is not running", &link_button(Icon::OVERVIEW, "See why", &app)))
+            }
+        } @else if !is_allowed {
+            #terminal-unavailable { (empty(Icon::LOCK, "Your role does not allow this", &html! { p { (NEEDED_ROLE) } })) }
+        }
+        (terminal(id, &html! { input type="hidden" name="task" value=(name); }, connects.then_some(name)))
+    }))
+}
+
+fn picker(running: &[&str], selected: Option<&str>) -> Markup {
+    html! {
+        label.inline {
+            span.muted { "Task" }
+            select name="task" {
+                @for name in running {
+                    option id={ "terminal-task-" (link::escape(name)) } value=(name) selected[Some(*name) == selected] {
+                        (format::truncate(name, 40))
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// `picker` has the field `task`. A shell opens at once in the task `connect`.
+fn terminal(alloc_id: &str, picker: &Markup, connect: Option<&str>) -> Markup {
+    let socket = format!("{}/terminal/socket", link::alloc(alloc_id));
     let intro = html! {
-        p { "Connect to open a shell in the task." }
+        p { "Connect to open a shell." }
         p { "The command stops when you leave this page." }
     };
     html! {
-        #terminal.terminal.fill data-widget="terminal" data-socket=(socket) {
+        #terminal.terminal.fill data-widget="terminal" data-socket=(socket) data-connect=[connect] {
             form.toolbar {
-                label.inline {
-                    span.muted { "Task" }
-                    select name="task" {
-                        @for name in running {
-                            option id={ "terminal-task-" (link::escape(name)) } value=(name)
-                                selected[Some(*name) == selected] { (format::truncate(name, 40)) }
-                        }
-                    }
-                }
+                (picker)
                 input.mono name="command" aria-label="Command" placeholder="bash, or else sh"
                     maxlength=(MAX_COMMAND_CHARS) autocomplete="off" autocapitalize="off" spellcheck="false";
                 span #terminal-buttons data-keep {

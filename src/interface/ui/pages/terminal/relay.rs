@@ -244,7 +244,7 @@ impl Relay<'_> {
                 return Break(Err(frame.reason.to_string()));
             }
             Some(Ok(ExecMessage::Close(_)) | Err(_)) | None => {
-                return Break(Err("The connection to the allocation's node was lost.".into()));
+                return Break(Err("The connection to the node was lost.".into()));
             }
             Some(Ok(_)) => {}
         }

@@ -121,9 +121,7 @@ async fn run(
     origin_key::check(cx, &start.key).map_err(|error| format!("{error} Log in again."))?;
     let call = call(cx, &start)?;
     if !cx.api.may(call.clone()).await {
-        return Err("Your token does not allow a terminal in this task. It needs the capability \
-                    alloc-exec, and alloc-node-exec for a task that is not isolated."
-            .to_owned());
+        return Err(super::page::NEEDED_ROLE.to_owned());
     }
     let _permit = SESSIONS.try_acquire().map_err(|_| {
         format!("This agent already has {MAX_SESSIONS} terminals open. Close one and try again.")

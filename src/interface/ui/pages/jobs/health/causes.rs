@@ -164,10 +164,7 @@ fn of_task(
     };
     let mut text = crash_text(name, event, is_out_of_memory);
     if is_loop && task.restarts > 0 {
-        text = format!(
-            "{text} This allocation restarted it {}.",
-            format::count(task.restarts, "time")
-        );
+        text = format!("{text} It was restarted {}.", format::count(task.restarts, "time"));
     }
     let logs = format!("{}/logs", link::alloc(&suspect.alloc.id));
     let logs = Remedy::link(Icon::LOGS, "Logs", link::with_query(&logs, &[("task", name)]));
@@ -216,12 +213,14 @@ fn start_failure(job: &JobReport, suspect: &Suspect, task: &str, event: &TaskEve
         let problem = Problem::new(Tone::Warning, "Waiting", predicate, text);
         return problem.remedy(events(suspect));
     }
-    let problem = if let Some(cause) = image_error(event) {
-        let text = format!("{}. {}", sentence(&cause), image_advice(&cause));
-        Problem::new(Tone::Bad, "Image error", "cannot get its image", text)
-    } else {
-        let text = format!("Task `{name}`: {}.", sentence(&Cause { task, event }.text()));
-        Problem::new(Tone::Bad, "Cannot start", "cannot start", text)
-    };
+    let problem =
+        if let Some(cause) = image_error(event) {
+            let text = format!("{}. {}", sentence(&cause), image_advice(&cause));
+            Problem::new(Tone::Bad, "Image error", "cannot get its image", text)
+                .remedy(Remedy::link(Icon::KEY, "Registry logins", "/ui/images/logins"))
+        } else {
+            let text = format!("Task `{name}`: {}.", sentence(&Cause { task, event }.text()));
+            Problem::new(Tone::Bad, "Cannot start", "cannot start", text)
+        };
     problem.remedy(events(suspect)).remedy(Remedy::edit(job))
 }

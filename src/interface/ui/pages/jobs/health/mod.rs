@@ -9,6 +9,7 @@ mod tests;
 use std::cmp::Reverse;
 
 use maud::Markup;
+use stead_model::AllocMetric;
 use stead_model::reason::DeploymentCause;
 use stead_view::status::{DeploymentStatus, JobStatus};
 use stead_view::{Deployment, JobReport};
@@ -155,7 +156,7 @@ fn of_allocations(job: &JobReport, is_project: bool, now: i64) -> Vec<Problem> {
         problems.push(problem.remedy(Remedy::edit(job)));
     }
     problems.extend(causes::problems(job, now));
-    problems.extend(unplaced(job));
+    problems.extend(unplaced(job, is_project));
     let deployment = job.deployment.as_ref();
     problems.extend(deployment.and_then(|it| of_deployment(job, is_project, it, now)));
     let (running, expected) = (job.count("running"), expected(job));
@@ -183,21 +184,47 @@ fn of_allocations(job: &JobReport, is_project: bool, now: i64) -> Vec<Problem> {
     problems
 }
 
-fn unplaced(job: &JobReport) -> impl Iterator<Item = Problem> {
+fn unplaced(job: &JobReport, is_project: bool) -> impl Iterator<Item = Problem> {
     let tone = if job.count("running") == 0 { Tone::Bad } else { Tone::Warning };
     job.failed_tg_allocs.iter().map(move |(group, metric)| {
         let reasons = placement::reasons(metric);
-        let reasons = reasons.iter().map(|reason| placement_text(job, reason));
+        let text = if is_project {
+            app_placement_text(metric, &reasons)
+        } else {
+            reasons.iter().map(|it| placement_text(job, it)).collect::<Vec<_>>().join("\n")
+        };
+        let noun = if is_project { "service" } else { "group" };
         let missing = format::count(metric.coalesced_failures.saturating_add(1), "allocation");
         let predicate = if job.failed_tg_allocs.len() > 1 || tone != Tone::Bad {
-            format!("has no node for {missing} of group “{}”", format::truncate(group, 60))
+            format!("has no node for {missing} of {noun} “{}”", format::truncate(group, 60))
         } else {
             "has no node to run on".to_owned()
         };
-        Problem::new(tone, "Not placed", predicate, reasons.collect::<Vec<_>>().join("\n"))
+        Problem::new(tone, "Not placed", predicate, text)
             .remedy(Remedy::edit(job))
             .remedy(Remedy::link(Icon::NODES, "Nodes", "/ui/nodes"))
     })
+}
+
+/// Returns the causes, and a fix that names no block of a job file. An app is bound to one node.
+fn app_placement_text(metric: &AllocMetric, reasons: &[placement::Reason]) -> String {
+    let lacks = |name: &str| metric.dimension_exhausted.contains_key(name);
+    let (count, fix) = match metric.dimension_exhausted.len() {
+        0 => (
+            reasons.len(),
+            "Check that its node is ready. If the node is lost, restore the app from a backup.",
+        ),
+        _ if lacks("cpu") => {
+            return "Its node has too little CPU left. Reserve less, or stop another app."
+                .to_owned();
+        }
+        count if lacks("memory") => {
+            (count, "Reserve less in the Compose file, or stop another app.")
+        }
+        count => (count, "Change the Compose file, or stop the app that is in the way."),
+    };
+    let causes = reasons.iter().take(count).map(|it| it.cause.as_str());
+    causes.chain([fix]).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the cause and the fix, which differs if the job itself holds the port that it needs.

@@ -86,10 +86,7 @@ fn a_crash_loop_is_reported_while_the_task_is_briefly_running() {
     for health in [with_events("pending", &events[..5]), with_events("running", &events)] {
         assert_eq!((health.tone, health.label), (Tone::Bad, "Crash loop"));
         let problem = &health.problems[0];
-        assert_eq!(
-            problem.text,
-            "Task `app` exited with code 3. This allocation restarted it 3 times."
-        );
+        assert_eq!(problem.text, "Task `app` exited with code 3. It was restarted 3 times.");
         assert_eq!(problem.remedies[0].label(), "Logs");
     }
 }
