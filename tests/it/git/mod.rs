@@ -51,6 +51,11 @@ fn projects_and_job_files_have_only_the_permissions_of_their_user() {
 }
 
 #[test]
+fn a_switched_login_outlasts_a_commit_and_an_undo() {
+    run("login", &[]);
+}
+
+#[test]
 fn only_an_admin_grants_a_project_its_privileges() {
     run("grants", &[]);
 }
