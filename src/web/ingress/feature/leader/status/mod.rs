@@ -8,7 +8,7 @@ use stead_feature::{api_error, now};
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::{Level, Permission};
-use stead_model::{AllocId, Job, sleep};
+use stead_model::{AllocId, Job, JobKey, project, sleep};
 use stead_routes::extensions::ExtendedSettings;
 use stead_routes::front::WARNING_PREFIX;
 use stead_routes::routes::{Problem, RouteInfo};
@@ -70,7 +70,11 @@ pub(crate) async fn read(
     let state = server.state();
     let is_sleeping =
         |id: &str| state.alloc(&AllocId::new(id)).is_some_and(|it| sleep::is_sleeping(it));
+    let is_app = |namespace: &str, id: &str| {
+        state.job(&JobKey::new(namespace, id)).is_some_and(|job| project::is_project(job))
+    };
     let facts = Facts {
+        is_app: &is_app,
         is_sleeping: &is_sleeping,
         settings: &settings,
         has_acl: ingress.has_acl(),

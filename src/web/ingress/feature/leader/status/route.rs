@@ -35,6 +35,8 @@ pub(super) struct Facts<'a> {
     pub can_see: &'a dyn Fn(Option<&str>) -> bool,
     /// Whether the allocation with an ID sleeps.
     pub is_sleeping: &'a dyn Fn(&str) -> bool,
+    /// Whether the job with a namespace and an ID is an app.
+    pub is_app: &'a dyn Fn(&str, &str) -> bool,
     /// Unix seconds.
     pub now: i64,
 }
@@ -134,7 +136,7 @@ impl Facts<'_> {
         let verdict = verdict
             .or_else(|| self.proxy_verdict(&route))
             .or_else(|| certificate_verdict(&route, &[State::Failed, State::Expired]))
-            .or_else(|| backend_verdict(&route))
+            .or_else(|| backend_verdict(&route, (self.is_app)(&info.namespace, &info.job)))
             .or_else(|| certificate_verdict(&route, &[State::Pending]))
             .or_else(|| self.sleep_verdict(&route));
         let Verdict(status, explanation, hint) =
@@ -199,7 +201,9 @@ impl Facts<'_> {
                 Instance { address, .. } if address.port() == 0 => {
                     "the service has no port".to_owned()
                 }
-                Instance { healthy: false, .. } => failing_checks(instance, at),
+                Instance { healthy: false, .. } => {
+                    failing_checks(instance, at, (self.is_app)(&info.namespace, &info.job))
+                }
                 _ if info.error.is_some() => "the route is not served".to_owned(),
                 _ => "its tags do not define this route".to_owned(),
             };
@@ -371,10 +375,15 @@ impl Facts<'_> {
 }
 
 /// Names the port inside the container, since a wrong one is the usual cause.
-fn failing_checks(instance: &Instance, at: &Placement) -> String {
+fn failing_checks(instance: &Instance, at: &Placement, is_app: bool) -> String {
     let registered = instance.address.port();
     let published = at.ports.iter().find(|own| own.port == registered);
     let port = published.and_then(|own| own.to).unwrap_or(registered);
+    if is_app {
+        return format!(
+            "its checks do not pass; hint: check that the service listens on port {port}"
+        );
+    }
     let id = instance.alloc.get(..8).unwrap_or(&instance.alloc);
     format!(
         "its checks do not pass; hint: check that the task listens on port {port}, and run `stead \
@@ -402,7 +411,7 @@ fn certificate_verdict(route: &IngressRoute, states: &[State]) -> Option<Verdict
     Some(Verdict(status, certificate_problem(certificate), certificate.hint.clone()))
 }
 
-fn backend_verdict(route: &IngressRoute) -> Option<Verdict> {
+fn backend_verdict(route: &IngressRoute, is_app: bool) -> Option<Verdict> {
     if route.name == UI_ROUTE || route.backends.iter().any(|backend| backend.healthy) {
         return None;
     }
@@ -410,11 +419,11 @@ fn backend_verdict(route: &IngressRoute) -> Option<Verdict> {
         Some(backend) => format!("no instance gets traffic: {}", backend.note),
         None => format!("service {:?} has no running instance", route.service),
     };
-    let hint = format!(
-        "run `stead job status -namespace {} {}`",
-        route.namespace,
-        ShellWord(&route.job_id)
-    );
+    let (noun, name) = (if is_app { "app" } else { "job" }, ShellWord(&route.job_id));
+    let hint = match route.namespace.as_str() {
+        "default" => format!("run `stead {noun} status {name}`"),
+        other => format!("run `stead {noun} status -namespace {other} {name}`"),
+    };
     let hint = if stead_sys::error::split_hint(&text).1.is_some() { String::new() } else { hint };
     Some(Verdict(IngressRoute::UNAVAILABLE, text, hint))
 }
