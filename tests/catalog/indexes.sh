@@ -68,7 +68,7 @@ accept "${files[@]}" own-git/files
 eventually prints hello web https://files.internal
 prints stead_backup_dump stead job inspect files
 prints 'echo dumped' stead var get nomad/jobs/files/web
-refused 'Created the project' accept own/crash
+refused 'Created the app' accept own/crash
 
 accept -login off -domain site.internal templates/site
 secret=$(password_of site)

@@ -93,13 +93,8 @@ fn catalog_media_is_backed_up_only_on_request() {
 }
 
 #[test]
-fn catalog_apps_get_no_needless_warning() {
-    catalog("quiet-entries");
-}
-
-#[test]
-fn catalog_of_usual_files_warns_once_and_names_restarts() {
-    catalog("quiet-files");
+fn catalog_compose_and_git_apps_take_the_same_commands() {
+    catalog("day");
 }
 
 #[test]

@@ -24,7 +24,7 @@ const CONTEXT: &str = "Error installing the app";
 pub(crate) struct Args {
     /// ID of the app, as `stead app search` prints it
     app: String,
-    /// Name of the new project [default: the app's ID]
+    /// Name of the new app [default: its ID]
     #[arg(long, value_name = "name")]
     name: Option<String>,
     /// Host name of the app
@@ -93,9 +93,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     }
     let applied = client.call(calls::install_app().body(&request), CONTEXT).await?;
     let name = &request.name;
-    output::line(format!(
-        "Created the project {name}. `stead app notes {name}` shows how to log in."
-    ));
+    output::line(format!("Created the app {name}. `stead app notes {name}` shows how to log in."));
     if args.detach {
         return Ok(0);
     }
@@ -104,7 +102,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     Box::pin(wait::up(record, &applied)).await?;
     crate::change::steady::wait(record, &record.view(&[]).await?.services.into_keys().collect())
         .await?;
-    output::line(format!("Project \"{name}\" is up"));
+    output::line(format!("App \"{name}\" is up"));
     Ok(0)
 }
 

@@ -2,6 +2,8 @@
 
 mod index;
 mod install;
+mod installed;
+mod status;
 
 use serde_json::{Value, json};
 use stead_compose::calls;
@@ -17,21 +19,27 @@ use crate::output_format::OutputFormat;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
+    #[command(flatten)]
+    Installed(Box<installed::Command>),
     /// Manage the indexes that add apps to the catalog
     #[command(subcommand)]
     Index(index::Command),
     Install(install::Args),
     /// Show the notes and the first password of an installed app
     Notes {
-        /// Name of the project
+        /// Name of the app
+        #[arg(value_name = "app")]
         project: String,
     },
     /// List the apps of the catalog
-    #[command(alias = "list")]
+    #[command(visible_alias = "list")]
     Search {
         /// Words in the name, description or tags
         #[arg(value_name = "word")]
         words: Vec<String>,
+        /// List the installed apps instead, as `stead app status` does
+        #[arg(long, conflicts_with = "words")]
+        installed: bool,
         #[command(flatten)]
         format: OutputFormat,
     },
@@ -50,12 +58,18 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Index(command) => index::run(command, client).await,
         Command::Install(args) => Box::pin(install::run(args, connection)).await,
         Command::Notes { project } => notes(client, &project).await,
-        Command::Search { words, format } => {
+        Command::Installed(command) => Box::pin(installed::run(*command, connection)).await,
+        Command::Search { installed: true, format, .. } => status::list(client, &format).await,
+        Command::Search { words, format, .. } => {
             let found = search(client, &words.join(" ")).await?;
             for error in &found.errors {
                 output::note(format!("warning: {error}"));
             }
-            format.print(json!(found.apps), |apps: Vec<Listing>| describe_all(&apps))
+            format.print(json!(found.apps), |apps: Vec<Listing>| describe_all(&apps))?;
+            if words.is_empty() && !format.is_given() {
+                output::note("\nThis is the catalog. `stead app status` lists the installed apps.");
+            }
+            Ok(0)
         }
         Command::Show { app, format } => {
             format.print(read(client, &app).await?, |app: Details| describe(&app))
@@ -121,8 +135,8 @@ fn describe(app: &Details) -> String {
 
 async fn notes(client: &Client, project: &str) -> Outcome {
     let call = calls::project(project).with("reveal", "true");
-    let View { definition, .. } = client.call(call, "Error reading the project").await?;
-    let missing = || Failure::new(format!("The project `{project}` has no notes from the catalog"));
+    let View { definition, .. } = client.call(call, "Error reading the app").await?;
+    let missing = || Failure::new(format!("The app `{project}` has no notes from the catalog"));
     let header = Header::of_project(&definition).ok_or_else(missing)?;
     let hosts = definition.domains.iter().filter_map(|domain| domain.split_once('='));
     let mut rows: Vec<(&str, String)> =

@@ -1,4 +1,4 @@
-//! Completes the IDs of volumes, plugins and backups, which the agent has to list.
+//! Completes the IDs of apps, volumes, plugins and backups, which the agent has to list.
 
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ const CURSOR: &str = "\0";
 /// The objects that an argument names.
 #[derive(Debug, PartialEq, Eq)]
 enum Subject {
+    Apps,
     Volumes(Vec<Kind>),
     Plugins,
     Backups,
@@ -60,6 +61,8 @@ fn subject(program: Command, before: &[String]) -> Option<(Subject, Connection)>
         (name, leaf) = inner;
     }
     let subject = match (group, name) {
+        ("app", "install" | "add" | "refresh" | "remove") => return None,
+        ("app" | "project" | "history" | "undo", _) if is_at_cursor(leaf, "name") => Subject::Apps,
         ("volume" | "plugin", _) if is_at_cursor(leaf, "plugin") => Subject::Plugins,
         ("volume", "create" | "register") if is_at_cursor(leaf, "id") => {
             Subject::Volumes(vec![Kind::Host])
@@ -83,6 +86,10 @@ fn is_at_cursor(matches: &ArgMatches, id: &str) -> bool {
 
 async fn list(client: &Client, subject: Subject) -> Vec<(String, String)> {
     match subject {
+        Subject::Apps => {
+            let all = client.find(stead_compose::calls::projects()).await.unwrap_or_default();
+            all.into_iter().map(|app| (app.name, "App".to_owned())).collect()
+        }
         Subject::Volumes(kinds) => volumes(client, kinds).await,
         Subject::Plugins => {
             let plugins = plugin::list(client).await.unwrap_or_default().into_iter();
@@ -147,6 +154,8 @@ mod tests {
             ("volume status --node", None),
             ("volume create", None),
             ("job status", None),
+            ("app logs", Some(Subject::Apps)),
+            ("app index remove", None),
         ] {
             let words: Vec<String> = format!("stead {line}").split(' ').map(Into::into).collect();
             let found = subject(crate::program(), &words).map(|(subject, _)| subject);

@@ -44,7 +44,7 @@ pub(crate) struct Args {
 
 // The flags that `exec` and `run` share.
 #[derive(Debug, clap::Args)]
-pub(super) struct ProcessArgs {
+pub(crate) struct ProcessArgs {
     /// Run the command in the background
     #[arg(long, short)]
     pub(super) detach: bool,
@@ -138,4 +138,16 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     let options = ExecOptions { user, work_dir, privileged: args.privileged, detach };
     let socket = open(&stack.client, &container, &Operation::Exec(request, options)).await?;
     session::run(socket, streams).await.map_err(|failure| failure.code(EXIT_CANNOT_EXECUTE))
+}
+
+/// Runs `compose -p NAME exec`.
+pub(crate) async fn run_in(
+    name: &str,
+    words: Vec<String>,
+    process: ProcessArgs,
+    connection: &Connection,
+) -> Outcome {
+    let args =
+        Args { words, index: None, privileged: false, process, project: ProjectArgs::named(name) };
+    run(args, ProjectArgs::default(), connection).await
 }

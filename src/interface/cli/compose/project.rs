@@ -17,7 +17,7 @@ use crate::{output, trash};
 
 // Accepted before and after the subcommand. They are not global flags, because `-f` means "follow"
 // after `logs`.
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct ProjectArgs {
     /// Compose file, or `-` for stdin; repeatable, and later files override earlier ones [default:
     /// compose.yaml or docker-compose.yml, with its override file]
@@ -93,6 +93,11 @@ fn read_bounded(reader: impl Read) -> io::Result<Vec<u8>> {
 }
 
 impl ProjectArgs {
+    /// Returns the flags `-p NAME`.
+    pub(super) fn named(name: &str) -> Self {
+        Self { project_name: Some(name.to_owned()), ..Self::default() }
+    }
+
     /// Combines these flags with those before the subcommand.
     pub(super) fn after(self, outer: Self) -> Self {
         Self {

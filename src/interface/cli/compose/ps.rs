@@ -137,11 +137,7 @@ fn print_problems(stack: &Stack, hidden: &[&Container], routes: &IngressStatus) 
     for it in
         hidden.iter().filter(|it| it.hold.is_none() && (it.failed || it.state == State::Created))
     {
-        output::note(format!(
-            "warning: {} is not running: {}",
-            it.service,
-            status(it, render::age)
-        ));
+        output::note(format!("warning: {} is not running: {}", it.service, describe(it)));
     }
     for route in routes.routes.iter().filter(|route| !route.is_ready()) {
         output::note(format!("warning: {} is not served: {}", route.address(), route.explanation));
@@ -154,6 +150,11 @@ fn urls(container: &Container, routes: &IngressStatus) -> Vec<String> {
     let mut urls: Vec<String> = own.flat_map(|route| route.urls.clone()).collect();
     urls.dedup();
     urls
+}
+
+/// Returns a status such as `Up 2 hours (healthy)`.
+pub(crate) fn describe(it: &Container) -> String {
+    status(it, render::age)
 }
 
 /// `age` formats the time between two Unix nanoseconds.
@@ -245,7 +246,7 @@ fn row(stack: &Stack, it: &Container, is_full: bool) -> Row {
         "Service": it.service,
         "Size": "0B",
         "State": it.state,
-        "Status": status(it, render::age),
+        "Status": describe(it),
     });
     Row { fields, labels }
 }

@@ -36,7 +36,7 @@ pub(crate) struct Flags {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Delete {
-    /// Also delete the project's volumes; their data goes to the trash for 7 days
+    /// Also delete the app's volumes; their data goes to the trash for 7 days
     #[arg(long)]
     volumes: bool,
     /// Do not ask for a confirmation

@@ -63,8 +63,8 @@ pub(super) async fn env(record: Record<'_>, args: Env, connection: &Connection) 
         return show::print(&args.flags.waiting.format, &json!(stored), text);
     }
     if let Some(name) = args.unset.iter().find(|name| !stored.contains_key(*name)) {
-        return Err(Failure::new(format!("The project has no value {name}"))
-            .hint(format!("`stead project env {}` lists the names", record.job.id)));
+        return Err(Failure::new(format!("The app has no value {name}"))
+            .hint(format!("`stead app env {}` lists the names", record.job.id)));
     }
     let mut edit = Edit { delete_values: args.unset.into_iter().collect(), ..Edit::default() };
     for word in &args.values {
@@ -79,7 +79,7 @@ pub(super) async fn env(record: Record<'_>, args: Env, connection: &Connection) 
         };
         edit.set_values.0.insert(name.to_owned(), value);
     }
-    connection.warn_if_unencrypted("the project's configuration");
+    connection.warn_if_unencrypted("the app's configuration");
     change::save(record, edit, &args.flags).await
 }
 
@@ -97,8 +97,8 @@ pub(super) async fn domains(record: Record<'_>, args: Domains) -> Outcome {
         domain.split_once('=').is_some_and(|(_, own)| own.eq_ignore_ascii_case(host))
     };
     if let Some(host) = args.remove.iter().find(|host| !all.iter().any(|it| has_host(it, host))) {
-        return Err(Failure::new(format!("The project has no domain {host}"))
-            .hint(format!("`stead project domain {}` lists them", record.job.id)));
+        return Err(Failure::new(format!("The app has no domain {host}"))
+            .hint(format!("`stead app domain {}` lists them", record.job.id)));
     }
     for host in args.remove.iter().chain(args.added.iter().map(|it| &it.host)) {
         all.retain(|it| !has_host(it, host));
@@ -123,7 +123,7 @@ pub(super) async fn apply(record: Record<'_>, args: Apply, connection: &Connecti
     if let Some(path) = &args.env_file {
         edit.dotenv = input::text(path)?.into();
     }
-    connection.warn_if_unencrypted("the project's configuration");
+    connection.warn_if_unencrypted("the app's configuration");
     change::save(record, edit, &args.flags).await
 }
 

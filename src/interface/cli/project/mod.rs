@@ -7,11 +7,12 @@ mod show;
 pub(crate) mod wait;
 
 pub(crate) use api::Record;
-pub(crate) use change::{describe as describe_plan, report_problems, start};
+pub(crate) use change::{Delete, Waiting, describe as describe_plan, report_problems, start};
+pub(crate) use edits::{Domains, Env};
 pub(crate) use show::describe_source;
 use stead_compose::calls::{restart_project, start_project};
 
-use self::change::{Flags, Waiting};
+use self::change::Flags;
 use crate::compose::job_of;
 use crate::connection::Connection;
 use crate::exit::Outcome;
@@ -27,15 +28,15 @@ pub(super) enum Command {
     /// List a project's versions
     History(Named<OutputFormat>),
     /// List, set or delete a project's values
-    Env(Named<edits::Env>),
+    Env(Named<Env>),
     /// List, add or remove a project's domains
-    Domain(Named<edits::Domains>),
+    Domain(Named<Domains>),
     /// Store a Compose file as a project without a directory, or deploy the stored one again
     Apply(Named<edits::Apply>),
     /// Return to the files, values and domains of an earlier version
     Revert {
-        /// Name of the project
-        #[arg(value_name = "project")]
+        /// Name of the app
+        #[arg(value_name = "app")]
         name: String,
         /// Number in `stead project history`
         #[arg(value_name = "version")]
@@ -51,27 +52,27 @@ pub(super) enum Command {
     Restart(Named<Waiting>),
     /// Wake a sleeping project, and wait until it is ready
     Wake {
-        /// Name of the project
-        #[arg(value_name = "project")]
+        /// Name of the app
+        #[arg(value_name = "app")]
         name: String,
     },
     /// Put a project to sleep now, until its next request
     Sleep {
-        /// Name of the project
-        #[arg(value_name = "project")]
+        /// Name of the app
+        #[arg(value_name = "app")]
         name: String,
     },
     /// Stop a project and delete it
-    Delete(Named<change::Delete>),
+    Delete(Named<Delete>),
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Named<T: clap::Args> {
-    /// Name of the project
-    #[arg(value_name = "project")]
-    name: String,
+    /// Name of the app
+    #[arg(value_name = "app")]
+    pub(super) name: String,
     #[command(flatten)]
-    args: T,
+    pub(super) args: T,
 }
 
 pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {

@@ -1,0 +1,205 @@
+//! `stead app status`.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use stead_api_client::v1;
+use stead_compose::calls;
+use stead_compose::record::Summary;
+use stead_model::container::{Container, Health, State};
+use stead_view::git::Deployment;
+use stead_view::status::CheckStatus;
+use stead_view::{IngressRoute, JobReport};
+
+use super::installed::App;
+use crate::alloc::checks;
+use crate::client::Client;
+use crate::compose::{find_containers, ps, unplaced};
+use crate::exit::{Failure, Outcome};
+use crate::output::{self, row, table};
+use crate::output_format::OutputFormat;
+use crate::project::describe_source;
+use crate::resolve::JobRef;
+
+const CONTEXT: &str = "Error reading the apps";
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The reports and routes of all apps.
+struct Cluster {
+    reports: Vec<JobReport>,
+    routes: Vec<IngressRoute>,
+}
+
+/// The current state of one app.
+struct Status<'a> {
+    summary: &'a Summary,
+    containers: Vec<Container>,
+    routes: Vec<&'a IngressRoute>,
+    /// The reason why a service has no node.
+    unplaced: Option<Failure>,
+}
+
+impl Cluster {
+    async fn read(client: &Client) -> Result<Self, Failure> {
+        let ingress = client.find::<stead_view::IngressStatus>(v1::ingress().read_as()).await;
+        let reports = client.call(v1::job_reports(), CONTEXT).await?;
+        Ok(Self { reports, routes: ingress.unwrap_or_default().routes })
+    }
+
+    async fn status<'a>(
+        &'a self,
+        client: &Client,
+        summary: &'a Summary,
+    ) -> Result<Status<'a>, Failure> {
+        let job = JobRef { namespace: summary.namespace.clone(), id: summary.name.clone() };
+        let is_own = |namespace: &str, id: &str| namespace == job.namespace && id == job.id;
+        let mut containers = find_containers(client, &job, &mut 0).await?.unwrap_or_default();
+        containers.retain(|it| !it.is_leaving);
+        let report = self.reports.iter().find(|it| is_own(&it.namespace, &it.id));
+        let groups = report.map(|it| &it.failed_tg_allocs).filter(|it| !it.is_empty());
+        let routes = self.routes.iter().filter(|it| is_own(&it.namespace, &it.job_id)).collect();
+        Ok(Status { summary, containers, routes, unplaced: groups.map(unplaced) })
+    }
+}
+
+fn is_failing(it: &Container) -> bool {
+    let has_fault = match it.state {
+        State::Restarting | State::Lost => true,
+        State::Running => it.health == Some(Health::Unhealthy),
+        State::Exited => it.exit_code != 0,
+        _ => false,
+    };
+    it.hold.is_none() && (it.failed || has_fault)
+}
+
+fn is_starting(it: &Container) -> bool {
+    it.hold.is_none()
+        && matches!(
+            (it.state, it.health),
+            (State::Created | State::Waking, _) | (State::Running, Some(Health::Starting))
+        )
+}
+
+impl Status<'_> {
+    fn word(&self) -> &'static str {
+        let any = |test: fn(&Container) -> bool| self.containers.iter().any(test);
+        let rules = [
+            (self.summary.is_stopped, "stopped"),
+            (self.unplaced.is_some() || any(is_failing), "failing"),
+            (self.containers.is_empty() || any(is_starting), "starting"),
+            (any(|it| it.state == State::Sleeping), "sleeping"),
+            (!any(|it| it.state == State::Running), "stopped"),
+            (any(|it| it.hold.is_some()), "partly stopped"),
+            (self.routes.iter().any(|it| !it.is_ready()), "unreachable"),
+        ];
+        rules.into_iter().find(|rule| rule.0).map_or("running", |rule| rule.1)
+    }
+
+    fn addresses(&self) -> Vec<String> {
+        self.routes.iter().map(|it| it.address()).collect()
+    }
+
+    fn json(&self) -> Value {
+        let mut json = json!(self.summary);
+        json["Status"] = self.word().into();
+        json["Addresses"] = self.addresses().into();
+        json["Containers"] = json!(self.containers);
+        json
+    }
+}
+
+pub(super) async fn list(client: &Client, format: &OutputFormat) -> Outcome {
+    let (apps, cluster) =
+        (client.call(calls::projects(), CONTEXT).await?, Cluster::read(client).await?);
+    let (mut all, mut rows) = (Vec::new(), vec![row(["Name", "Status", "Address", "Source"])]);
+    for app in &apps {
+        let it = cluster.status(client, app).await?;
+        let name = match client.config().namespace.as_str() {
+            "*" => &format!("{} ({})", app.name, app.namespace),
+            _ => &app.name,
+        };
+        rows.push(row([
+            name,
+            it.word(),
+            &it.addresses().join(", "),
+            &describe_source(&app.source),
+        ]));
+        all.push(it.json());
+    }
+    let none = "No app is installed. `stead app list` prints the catalog.";
+    format
+        .print(all.into(), |_: Value| if apps.is_empty() { none.to_owned() } else { table(&rows) })
+}
+
+pub(super) async fn one(app: &App<'_>, format: &OutputFormat) -> Outcome {
+    let (summary, cluster) = (&app.view.summary, Cluster::read(&app.client).await?);
+    let status = cluster.status(&app.client, summary).await?;
+    if let Some(text) = format.render(&status.json())? {
+        output::line(text);
+        return Ok(0);
+    }
+    output::line(output::pairs(&[
+        ("Name", summary.name.clone()),
+        ("Status", status.word().to_owned()),
+        ("Address", status.addresses().join(", ")),
+        ("Source", describe_source(&summary.source)),
+        ("Version", summary.version.number.to_string()),
+    ]));
+    if summary.is_stopped {
+        return Ok(0);
+    }
+    let mut rows = vec![row(["Service", "Status", "Image", "Node"])];
+    for it in &status.containers {
+        let image = it.image.split('@').next().unwrap_or_default();
+        rows.push(row([&it.service, &ps::describe(it), image, &it.node_name]));
+    }
+    output::line(format!("\n{}", table(&rows)));
+    print_problems(app, &status).await;
+    Ok(0)
+}
+
+fn warn(text: &str, hint: &str) {
+    output::note(format!("warning: {text}"));
+    if !hint.is_empty() {
+        output::note(format!("hint: {hint}"));
+    }
+}
+
+async fn print_problems(app: &App<'_>, status: &Status<'_>) {
+    let name = &app.job.id;
+    if let Some(Failure { text, hint, .. }) = &status.unplaced {
+        warn(text, hint.as_deref().unwrap_or_default());
+    }
+    for it in &status.containers {
+        if let Some(cause) = fault(&app.client, it).await {
+            let hint = format!("`stead app logs {name} {}` shows its output", it.service);
+            warn(&format!("{}: {cause}", it.service), &hint);
+        }
+    }
+    for route in status.routes.iter().filter(|it| !it.is_ready()) {
+        // The hint of an unavailable route leads to this command.
+        let hint = if route.status == IngressRoute::UNAVAILABLE { "" } else { &route.hint };
+        warn(&format!("{} is not served: {}", route.address(), route.explanation), hint);
+    }
+    if let Ok(Some(it)) = app.repository().await
+        && (!it.problem.is_empty() || [Deployment::FAILED, Deployment::HELD].contains(&&*it.status))
+    {
+        let hint = format!("`stead git status {}` shows the cause", it.name);
+        warn("the newest commit may not be deployed", &hint);
+    }
+    for notice in &app.view.notices {
+        warn(notice, "");
+    }
+}
+
+/// Returns the output of a container's failing check, or else the cause of its failure.
+async fn fault(client: &Client, it: &Container) -> Option<String> {
+    if it.state != State::Running {
+        let cause = if it.message.is_empty() { ps::describe(it) } else { it.message.clone() };
+        return is_failing(it).then_some(cause);
+    }
+    let checks = checks::fetch_within(client, &it.alloc_id, CHECK_TIMEOUT).await;
+    let mut own = checks.values().filter(|check| check.task.is_empty() || check.task == it.service);
+    let output = &own.find(|check| check.status() == CheckStatus::Failure)?.output;
+    Some(format!("the health check does not pass: {}", output.lines().next().unwrap_or_default()))
+}
