@@ -27,13 +27,13 @@ push 'echo release one; exec httpd -f -h /data'
 
 prints 'No app is installed' stead app status
 eventually stead app index add own http://127.0.0.1:5000
-accept own/entry
+accept -login off own/entry
 (cd folder && stead compose -p folder up -d)
 stead git add -poll 0 -name repo http://127.0.0.1:5000/cgi-bin/git/repo
 push 'echo release two; exec httpd -f -h /data'
 
 # The files of the working directory do not matter.
-echo 'services: {other: {image: "bb:1"}}' >elsewhere/compose.yaml
+echo 'services: {other: {image: "127.0.0.1:5000/app"}}' >elsewhere/compose.yaml
 app() { (cd elsewhere && stead app "$@" 2>&1) | tee -a "$WORK/said"; }
 
 day() {
@@ -47,7 +47,8 @@ day() {
   eventually prints before web "https://$1.internal"
   prints "https://$1.internal" app status "$1"
 
-  app update "$1"
+  # The cluster runs one image update at a time.
+  (flock 9 && app update "$1") 9>lock
   prints 'release two' app logs "$1"
   app exec "$1" web sh -c 'echo after >/data/index.html'
   prints update app history "$1"
@@ -70,7 +71,7 @@ done
 for pid in "${days[@]}"; do wait "$pid"; done
 
 # An update deploys the newest commit, here with a second service.
-sed -i '1a\  db: {image: "bb:1", init: true, command: sleep 999}' repo/compose.yaml
+sed -i '1a\  db: {image: "127.0.0.1:5000/app", init: true, command: sleep 999}' repo/compose.yaml
 commit second
 app update repo
 refused 'db, web' app exec repo true
@@ -83,6 +84,15 @@ app start repo web
 app exec repo db killall -KILL sleep || true
 eventually prints 'stead app logs repo db' app status repo
 prints '^failing' app status -t '{{.Status}}' repo
+
+# It does not bring back a commit that was undone.
+version=$(app status -t '{{.Version.Number}}' repo)
+sed -i 's/sleep 999/sleep 888/' repo/compose.yaml
+commit third
+app update repo
+app undo -yes -to "$version" repo
+prints 'Only the images' app update repo
+prints 'sleep 999' app exec repo db ps
 
 refused 'lists the installed apps' app update fold
 refused 'omit the verb' app env set folder A=b

@@ -45,7 +45,10 @@ fn invocations(line: &str) -> impl Iterator<Item = Vec<String>> {
 fn parse(words: Vec<String>) -> Result<(), clap::Error> {
     let command = crate::synonyms::add_to(Cli::command());
     let args = flags::rewrite(words, &command);
-    command.try_get_matches_from(args).map(drop)
+    match command.try_get_matches_from(args) {
+        Err(error) if error.kind() != ErrorKind::DisplayHelp => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// Running text may name a command or flag without its arguments.

@@ -4,22 +4,51 @@
 //! Pure: no I/O, clock or randomness.
 
 use clap::Command;
+use clap::error::{ContextKind, ContextValue};
+
+const REGISTRY_LOGIN: &str =
+    "for a private registry, use `stead image login -username NAME REGISTRY`";
+const DOCKER_RUN: &str = "`stead run` takes a job file; to run an image, name it in compose.yaml, as \
+    in services: {web: {image: nginx, ports: [\"8080:80\"]}}, and run `stead compose up -d`";
+
+/// Commands that delete or force something. Only a row of [`COMMANDS`] may name one, for a word with
+/// the same meaning.
+const DESTRUCTIVE: &str = "delete deregister discard down drain empty fail failover force force-leave \
+    gc kill prune purge recover release-volumes remove remove-peer reset revoke rm shrink take-over unset";
 
 /// Rows of groups, the words that users try in them, and the fix.
 #[rustfmt::skip]
 const COMMANDS: &[(&str, &str, &str)] = &[
-    ("stead job", "ps", "`stead status` lists the jobs, and `stead compose ps` a project's containers"),
-    ("stead job app project", "update upgrade", "`stead job outdated` lists newer images, and `stead job upgrade NAME` installs them"),
+    ("app project", "ps health", "use `stead app status`"),
+    ("app project", "update upgrade pull", "use `stead app update NAME`"),
+    ("app project", "uninstall undeploy destroy purge", "use `stead app delete NAME`, which is the same as `stead project delete NAME`"),
+    ("app project", "kill down pause", "use `stead app stop NAME`"),
+    ("app project", "up resume unpause", "use `stead app start NAME`"),
+    ("app project", "log logs tail", "use `stead app logs NAME`"),
+    ("app project", "exec shell sh ssh attach", "use `stead app exec NAME`"),
+    ("app", "add create new deploy run apply", "use `stead app install APP` for the catalog, `stead compose up -d` for a Compose file, or `stead git add URL`"),
+    ("app", "set put write edit config", "`stead app env NAME KEY=VALUE` changes a value, and `stead project apply NAME FILE` the Compose file"),
+    ("app", "backup restore", "`stead backup run` backs up all apps, and `stead app history NAME` lists the backups of one"),
+    ("stead app project compose", "rename", "an app cannot be renamed; `stead app domain NAME` changes its address"),
+    ("stead", "apps", "use `stead app status`"),
+    ("stead", "down", "use `stead app stop NAME`, or `stead compose down` in the app's directory"),
+    ("stead job", "ps", "`stead app status` lists the apps, and `stead status` all jobs"),
+    ("stead job", "update upgrade", "use `stead app update NAME` for an app, or `stead job upgrade NAME` for a job"),
     ("stead job", "deploy apply submit create", "use `stead job run FILE` for a job file, or `stead compose up` for a Compose file"),
-    ("stead job app", "delete remove rm destroy purge", "use `stead job stop -purge NAME` for a job, or `stead project delete NAME` for a project"),
-    ("stead job app project", "kill", "use `stead job stop NAME`"),
-    ("stead job app", "rollback undo", "`stead job history NAME` lists the versions, and `stead job revert NAME 1` restores one"),
-    ("stead job app project service", "log logs tail", "use `stead logs NAME`"),
-    ("stead job app project service", "exec shell sh ssh attach", "use `stead exec NAME`"),
+    ("stead job", "delete remove rm destroy purge", "use `stead app delete NAME` for an app, or `stead job stop -purge NAME` for a job"),
+    ("stead job", "kill", "use `stead job stop NAME`"),
+    ("job", "rollback undo downgrade", "`stead job history NAME` lists the versions, and `stead job revert NAME 1` restores one"),
+    ("stead job service", "log logs tail", "use `stead logs NAME`"),
+    ("stead job service", "exec shell sh ssh attach", "use `stead exec NAME`"),
     ("stead", "install", "`stead setup` installs stead, and `stead app install APP` an app"),
-    ("stead", "uninstall", "`stead setup -remove` removes stead, and `stead project delete NAME` an app"),
-    ("stead", "secret secrets env", "`stead var put PATH KEY=VALUE` stores a secret; for a project, see `stead project env`"),
-    ("stead", "domain domains route routes proxy", "`stead ingress status` lists the routes; for a project, see `stead project domain`"),
+    ("stead", "uninstall", "`stead app delete NAME` removes an app, and `stead setup -remove` stead itself"),
+    ("stead", "secret secrets env", "use `stead app env NAME KEY=VALUE` for an app, or `stead var put PATH KEY=VALUE` for a job"),
+    ("stead", "domain domains route routes proxy", "`stead ingress status` lists the domains, and `stead app domain NAME` changes those of an app"),
+    ("stead", "registry", REGISTRY_LOGIN),
+    ("alert add", "discord", r#"use `stead alert add webhook -body '{"content": "**{{.Title}}**\n{{.Text}}", "allowed_mentions": {"parse": []}}' URL`"#),
+    ("alert add", "slack gotify", "use `stead alert add webhook -body TEMPLATE URL`; Alerts in the web UI has the template"),
+    ("alert add", "telegram teams matrix mattermost pushover", "use `stead alert add webhook -body TEMPLATE URL`, with {{.Title}} and {{.Text}} in the JSON that the service expects"),
+    ("alert add", "mail smtp gmail", "use `stead alert add email -to ADDRESS smtp://HOST`"),
     ("stead user", "password passwd", "use `stead user reset NAME`"),
     ("stead", "dashboard web open", "use `stead ui`"),
     ("stead", "catalog", "use `stead app search`"),
@@ -38,7 +67,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
 const RELATED: [&[&str]; 3] = [
     &["status", "info", "show", "get", "inspect", "read", "describe", "view"],
     &["put", "apply", "create", "add", "set", "write", "new", "update", "edit"],
-    &["revert", "rollback", "undo"],
+    &["revert", "rollback", "undo", "downgrade"],
 ];
 
 /// Parts of error texts, each with the fix. `*` separates several parts of one text.
@@ -65,6 +94,9 @@ const ERRORS: &[(&str, &str)] = &[
     ("ACL policy not found", "`stead acl policy list` lists the policies"),
     ("Please specify the task", "add -task NAME before the ID"),
     ("`bash` not found", "many images have only sh"),
+    ("app \"set\" is installed", "omit the verb, as in `stead app env NAME KEY=VALUE`"),
+    ("app \"add\" is installed", "omit the verb, as in `stead app domain NAME web=shop.example.com`"),
+    ("No app \"*is installed", "`stead app status` lists the installed apps"),
     ("project \"set\" not found", "omit the verb, as in `stead project env NAME KEY=VALUE`"),
     ("project \"*has no version", "`stead project history NAME` lists the versions"),
     ("project \"*\" not found", "`stead project list` lists the projects"),
@@ -88,34 +120,86 @@ pub(super) fn for_error(text: &str) -> Option<String> {
 /// The fix for a number after `-tail`, which is Docker's form.
 pub(crate) const TAIL: &str = "pass the number of lines with -n, as in `stead logs -n 5 NAME`";
 
-/// Returns the fix for arguments that do not parse.
-pub(super) fn for_arguments(args: &[String]) -> Option<String> {
-    let line = args.get(1..)?.join(" ");
-    let count = line.strip_prefix("logs ")?.split_once("--tail")?.1.trim_start_matches([' ', '=']);
-    count.starts_with(|c: char| c.is_ascii_digit()).then(|| TAIL.to_owned())
+/// Returns the fix for a usage error, and removes the unsafe guesses of clap from `error`.
+pub(super) fn for_usage(
+    program: &Command,
+    args: &[String],
+    error: &mut clap::Error,
+) -> Option<String> {
+    let Some(typed) = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string) else {
+        return for_arguments(args);
+    };
+    let hint = for_command(program, args, &typed);
+    if let Some(ContextValue::Strings(mut names)) = error.remove(ContextKind::SuggestedSubcommand) {
+        names.retain(|name| is_typo(&typed, name) && !has(DESTRUCTIVE, name));
+        if hint.is_none() && !names.is_empty() {
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(names));
+        }
+    }
+    hint
+}
+
+/// Whether `typed` is the start of `name`, or has one slip after its first letter. A word that is
+/// only similar often means something else: `uninstall`, `logout`, `export`.
+fn is_typo(typed: &str, name: &str) -> bool {
+    let (typed, name) = (typed.to_ascii_lowercase().into_bytes(), name.as_bytes());
+    let start = typed.iter().zip(name).take_while(|(a, b)| a == b).count();
+    let (typed, name) = (&typed[start..], &name[start..]);
+    let end = typed.iter().rev().zip(name.iter().rev()).take_while(|(a, b)| a == b).count();
+    let is_slip = match (&typed[..typed.len() - end], &name[..name.len() - end]) {
+        ([] | [_], [] | [_]) => true,
+        ([a, b], other) => other == [*b, *a],
+        _ => false,
+    };
+    start > 0 && (typed.is_empty() || is_slip)
+}
+
+fn has(words: &str, word: &str) -> bool {
+    words.split(' ').any(|other| other == word)
+}
+
+/// Returns the fix for arguments in Docker's form.
+fn for_arguments(args: &[String]) -> Option<String> {
+    let words: Vec<&str> = args.iter().skip(1).flat_map(|word| word.split('=')).collect();
+    let has_flag = |flags: &str| words.iter().any(|word| has(flags, word));
+    let is_count = |pair: &[&str]| pair[0] == "--tail" && pair[1].parse::<u64>().is_ok();
+    let hint = match words.as_slice() {
+        ["logs", rest @ ..] if rest.windows(2).any(is_count) => TAIL,
+        ["login", first, ..] if !first.starts_with('-') || has_flag("-u --username") => {
+            REGISTRY_LOGIN
+        }
+        ["run", ..] | ["job", "run", ..] if has_flag("-d -p -e -v --it --rm --name --publish") => {
+            DOCKER_RUN
+        }
+        _ => return None,
+    };
+    Some(hint.to_owned())
 }
 
 /// Returns the fix for `typed`, the unknown subcommand in `args`.
-pub(super) fn for_command(program: &Command, args: &[String], typed: &str) -> Option<String> {
+fn for_command(program: &Command, args: &[String], typed: &str) -> Option<String> {
     let (mut group, mut path) = (program, program.get_name().to_owned());
     for word in args.iter().skip(1).take_while(|word| *word != typed) {
         if let Some(found) = group.find_subcommand(word) {
             (group, path) = (found, format!("{path} {}", found.get_name()));
         }
     }
-    let has = |words: &str, word: &str| words.split(' ').any(|other| other == word);
+
     if let Some(row) = COMMANDS.iter().find(|row| has(row.0, group.get_name()) && has(row.1, typed))
     {
         return Some(row.2.to_owned());
     }
     let singular = typed.strip_suffix('s').unwrap_or(typed);
+    if has(DESTRUCTIVE, typed) || has(DESTRUCTIVE, singular) {
+        return Some(format!("`{path} -help` lists the commands"));
+    }
     let related = RELATED.into_iter().filter(|verbs| verbs.contains(&typed)).flatten().copied();
     if let Some(found) = related.chain([singular]).find_map(|verb| group.find_subcommand(verb)) {
         return Some(format!("use `{path} {}{}`", found.get_name(), list_suffix(found)));
     }
     // The word may be a command one level down, as in `stead token` and `stead scale`.
     let parents = group.get_subcommands().filter(|parent| parent.get_name() != "help");
-    let nested = parents.filter_map(|parent| {
+    let nested = parents.filter(|it| !has(DESTRUCTIVE, it.get_name())).filter_map(|parent| {
         let found = parent.find_subcommand(typed).or_else(|| parent.find_subcommand(singular))?;
         Some(format!("`{path} {} {}`", parent.get_name(), found.get_name()))
     });
@@ -129,13 +213,90 @@ fn list_suffix(group: &Command) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
     fn every_suggested_command_parses() {
         let hints = COMMANDS.iter().map(|row| row.2).chain(ERRORS.iter().map(|row| row.1));
-        for command in hints.flat_map(|hint| hint.split('`').skip(1).step_by(2)) {
+        for command in hints.chain([DOCKER_RUN]).flat_map(|hint| hint.split('`').skip(1).step_by(2))
+        {
             crate::documented::assert_parses(command);
+        }
+    }
+
+    /// Returns the commands that the error and the hint for a command line name.
+    fn suggestions(program: &mut Command, line: &str) -> String {
+        let args = crate::flags::rewrite(line.split(' ').map(str::to_owned), program);
+        let Err(mut error) = program.try_get_matches_from_mut(&args) else { return String::new() };
+        let hint = for_usage(program, &args, &mut error).unwrap_or_default();
+        let similar = error.get(ContextKind::SuggestedSubcommand).map(ToString::to_string);
+        let named: Vec<&str> =
+            hint.split('`').skip(1).step_by(2).chain(similar.as_deref()).collect();
+        named.join(" ").replace(',', "")
+    }
+
+    #[test]
+    fn common_mistakes_get_their_fix() {
+        let mut program = crate::program();
+        for (line, fix) in [
+            ("app uninstall ntfy", "app delete"),
+            ("project rename a b", "app domain"),
+            ("app rollback a", "app undo"),
+            ("app stauts", "status"),
+            ("alert add discord", "add webhook"),
+            ("login ghcr.io", "image login"),
+            ("login -u me ghcr.io", "image login"),
+            ("run -d -p 80:80 nginx", "compose up"),
+        ] {
+            assert!(suggestions(&mut program, &format!("stead {line}")).contains(fix), "{line}");
+        }
+    }
+
+    /// Tries every verb of the tree in every group, and each group's own verbs negated and mistyped.
+    #[test]
+    fn no_suggestion_is_destructive_or_opposite() {
+        const DELETIONS: &str = "delete remove rm purge -purge -remove prune gc down empty discard";
+        const OPPOSITES: [&str; 10] = [
+            "start stop",
+            "restart stop",
+            "up down",
+            "enable disable",
+            "import export",
+            "login logout",
+            "upgrade downgrade",
+            "pause resume",
+            "sleep wake",
+            "get set",
+        ];
+        let (tree, mut program) = (crate::reference::built_program(), crate::program());
+        let all = crate::reference::visible_commands(&tree);
+        let mut verbs: BTreeSet<&str> = all.iter().map(|it| it.1.get_name()).collect();
+        verbs.extend(OPPOSITES.iter().flat_map(|pair| pair.split(' ')));
+        verbs.extend(COMMANDS.iter().flat_map(|row| row.1.split(' ')));
+        for (path, group) in all.iter().filter(|it| it.1.has_subcommands()) {
+            let variants = group.get_subcommands().map(Command::get_name).flat_map(|name| {
+                [
+                    format!("un{name}"),
+                    format!("dis{name}"),
+                    format!("{name}s"),
+                    name[..name.len() - 1].to_owned(),
+                ]
+            });
+            for typed in verbs.iter().map(|verb| (*verb).to_owned()).chain(variants) {
+                let line = format!("{path} {typed}");
+                let deletes = has(DELETIONS, &typed) || has("uninstall undeploy destroy", &typed);
+                for word in suggestions(&mut program, &line).split(' ').filter(|it| !has(path, it))
+                {
+                    let is_opposite = ["un", "dis"].iter().any(|it| typed == format!("{it}{word}"))
+                        || OPPOSITES
+                            .iter()
+                            .any(|it| word != typed && has(it, word) && has(it, &typed));
+                    let is_destructive = has(DELETIONS, word) || has(DESTRUCTIVE, word);
+                    assert!(!is_opposite && (deletes || !is_destructive), "{line}: {word}");
+                }
+            }
         }
     }
 

@@ -129,7 +129,7 @@ enum Command {
     /// Inspect and control allocations
     #[command(subcommand)]
     Alloc(alloc::Command),
-    /// Search the catalog, and install apps from it
+    /// Install, inspect and change apps, from the catalog, Compose or git
     #[command(subcommand)]
     App(app::Command),
     Audit(audit::Args),
@@ -301,6 +301,10 @@ fn run_command(args: Vec<String>, host: &Host, setup: Installer<'_>) -> ExitCode
         print_version();
         return ExitCode::SUCCESS;
     }
+    if overview::is_all_requested(&args) {
+        output::line(overview::all(command));
+        return ExitCode::SUCCESS;
+    }
     if let Some((name, group)) = not_applicable::find(&args) {
         output::note(format!("stead has no `{name}` command: {}", group.reason));
         if let Some(hint) = group.hint {
@@ -359,13 +363,7 @@ fn report_usage_error(mut error: clap::Error, args: &[String], usage_exit_code: 
         output::line(usage::with_single_dashes(&error.render().to_string()));
         return ExitCode::SUCCESS;
     }
-    let typed = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
-    let hint = typed.and_then(|typed| hints::for_command(&program(), args, &typed));
-    let hint = hint.or_else(|| hints::for_arguments(args));
-    if hint.is_some() {
-        // These are similar only in their spelling.
-        error.remove(ContextKind::SuggestedSubcommand);
-    }
+    let hint = hints::for_usage(&program(), args, &mut error);
     // The tip to pass an unknown flag as a value is rarely the fix.
     let is_useless = |tip: &ContextValue| {
         let tip = tip.to_string();

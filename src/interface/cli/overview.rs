@@ -1,17 +1,32 @@
-//! The text of `stead -help`: the first steps, and then the commands by task.
+//! The text of `stead -help`: the everyday commands, or with `-all` every command by task.
 //!
 //! Pure: no I/O, clock or randomness.
 
 use clap::Command;
 
-const FIRST_STEPS: &str = "\
+const HEADER: &str = "{usage-heading} {usage}\n\n{about}\n";
+
+/// With the header and the next prompt, this fits 24 lines of 80 columns.
+const EVERYDAY: &str = "\
 First steps:
   stead setup -ui-host NAME   Install stead, and get a link to its web UI
   stead app search            Find an app in the catalog
-  stead compose up            Run the Compose project in this directory
+  stead app install APP       Install an app from the catalog
+  stead compose up -d         Run the Compose file in this directory
+  stead git add URL           Deploy a git repository, and each new commit
   stead job run FILE          Run a Nomad job
-  stead status                List what is running
-";
+
+Every day:
+  stead app status            List your apps and their health
+  stead app logs APP          Print an app's output; also: exec
+  stead app restart APP       Restart an app; also: start, stop, delete
+  stead app env APP           List or change its values; also: domain
+  stead app update APP        Update an app; also: history, undo
+  stead backup status         Check the backups
+  stead doctor                Check this host for problems
+  stead ui                    Log a browser in to the web UI
+
+`stead -help -all` lists all commands; `stead <command> -help` describes one.";
 
 /// Each heading with its commands.
 const TASKS: [(&str, &str); 8] = [
@@ -27,7 +42,20 @@ const TASKS: [(&str, &str); 8] = [
 
 /// Replaces the help of the root command.
 pub(super) fn add_to(program: Command) -> Command {
-    let mut lines = vec!["{usage-heading} {usage}\n\n{about}\n".to_owned(), FIRST_STEPS.to_owned()];
+    program.help_template(format!("{HEADER}\n{EVERYDAY}"))
+}
+
+/// Whether the rewritten `args` are `stead -help -all`, in any order or spelling.
+pub(super) fn is_all_requested(args: &[String]) -> bool {
+    let [_, first, second] = args else { return false };
+    let is_pair =
+        |help: &str, all: &str| matches!(help, "--help" | "-h" | "help") && all == "--all";
+    is_pair(first, second) || is_pair(second, first)
+}
+
+/// Returns the help with all commands and global flags.
+pub(super) fn all(program: Command) -> String {
+    let mut lines = vec![HEADER.to_owned()];
     for (heading, names) in TASKS {
         lines.push(format!("{heading}:"));
         for command in names.split(' ').filter_map(|name| program.find_subcommand(name)) {
@@ -38,7 +66,9 @@ pub(super) fn add_to(program: Command) -> Command {
     }
     lines.push("Options:\n{options}\n".to_owned());
     lines.push("`stead <command> -help` describes a command and its flags.".to_owned());
-    program.help_template(lines.join("\n"))
+    crate::usage::with_single_dashes(
+        &program.help_template(lines.join("\n")).render_help().to_string(),
+    )
 }
 
 #[cfg(test)]
@@ -57,8 +87,16 @@ mod tests {
     }
 
     #[test]
-    fn the_first_steps_parse() {
-        for line in FIRST_STEPS.lines().skip(1) {
+    fn the_help_fits_one_screen_and_all_has_the_rest() {
+        let help = crate::program().render_long_help().to_string();
+        assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() < 80), "{help}");
+        let help = all(crate::program());
+        assert!(help.contains("  operator ") && help.contains(" -token <"), "{help}");
+    }
+
+    #[test]
+    fn the_everyday_commands_parse() {
+        for line in EVERYDAY.lines().filter(|line| line.starts_with(' ')) {
             let line = line.replace("NAME", "stead.example.com");
             crate::documented::assert_parses(line.trim().split("  ").next().unwrap());
         }

@@ -8,7 +8,7 @@ use stead_compose::record::{Source, View};
 use stead_model::Job;
 use stead_model::project::{directory, groups_by_task, is_project};
 use stead_sys::escape::ShellWord;
-use stead_view::git::Repository;
+use stead_view::git::{Deployment, Repository};
 
 use super::status;
 use crate::alloc::lines::Times;
@@ -51,7 +51,8 @@ pub(crate) enum Command {
     Domain(Named<Domains>),
     /// Install an app's newer images now, with a rollback on failure
     ///
-    /// An app from git first gets the newest commit, unless its repository is paused.
+    /// An app from git first gets the newest commit, unless its repository is paused, or the last
+    /// commit has failed or was undone.
     Update(Named<Update>),
     #[command(mut_arg("name", |arg| arg.help("Name of the app")))]
     History(HistoryArgs),
@@ -247,15 +248,20 @@ impl<'a> App<'a> {
     async fn update(&self, yes: bool) -> Outcome {
         self.check_started()?;
         let flags = if yes { "--yes" } else { "--" };
-        match self.repository().await? {
-            Some(it) if it.is_paused => output::note(format!(
-                "The repository is paused; `stead git resume {}` deploys its new commits",
-                it.name
-            )),
-            Some(it) => _ = self.delegate(&["git", "deploy", flags, &it.name]).await?,
-            None => {}
-        }
-        self.delegate(&["job", "upgrade", flags, &self.job.id]).await
+        let deployed = match self.repository().await? {
+            Some(it) if is_following(&it) => {
+                self.delegate(&["git", "deploy", flags, &it.name]).await
+            }
+            Some(Repository { name, .. }) => {
+                output::note(format!(
+                    "Only the images are updated: the repository is paused, or its last commit does \
+                     not run. `stead git deploy {name}` deploys the newest commit."
+                ));
+                Ok(0)
+            }
+            None => Ok(0),
+        };
+        deployed.and(self.delegate(&["job", "upgrade", flags, &self.job.id]).await)
     }
 
     async fn delete(&self, args: Named<Delete>) -> Outcome {
@@ -306,4 +312,11 @@ async fn unstored(
         None => return Err(missing),
     };
     Err(missing.hint(hint))
+}
+
+/// Whether the last commit runs, so that a deployment cannot repeat one that failed or was undone.
+fn is_following(it: &Repository) -> bool {
+    let runs =
+        |last: &Deployment| last.status == Deployment::DEPLOYED && last.commit == it.current_commit;
+    !it.is_paused && it.deployments.first().is_none_or(runs)
 }

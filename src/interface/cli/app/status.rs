@@ -9,7 +9,7 @@ use stead_compose::record::Summary;
 use stead_model::container::{Container, Health, State};
 use stead_view::git::Deployment;
 use stead_view::status::CheckStatus;
-use stead_view::{IngressRoute, JobReport};
+use stead_view::{IngressRoute, IngressStatus, JobReport};
 
 use super::installed::App;
 use crate::alloc::checks;
@@ -27,7 +27,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The reports and routes of all apps.
 struct Cluster {
     reports: Vec<JobReport>,
-    routes: Vec<IngressRoute>,
+    ingress: IngressStatus,
 }
 
 /// The current state of one app.
@@ -35,15 +35,17 @@ struct Status<'a> {
     summary: &'a Summary,
     containers: Vec<Container>,
     routes: Vec<&'a IngressRoute>,
+    /// Faults in labels from which no route results.
+    problems: Vec<&'a str>,
     /// The reason why a service has no node.
     unplaced: Option<Failure>,
 }
 
 impl Cluster {
     async fn read(client: &Client) -> Result<Self, Failure> {
-        let ingress = client.find::<stead_view::IngressStatus>(v1::ingress().read_as()).await;
+        let ingress = client.call(v1::ingress(), "Error reading the domains").await?.status;
         let reports = client.call(v1::job_reports(), CONTEXT).await?;
-        Ok(Self { reports, routes: ingress.unwrap_or_default().routes })
+        Ok(Self { reports, ingress })
     }
 
     async fn status<'a>(
@@ -57,8 +59,11 @@ impl Cluster {
         containers.retain(|it| !it.is_leaving);
         let report = self.reports.iter().find(|it| is_own(&it.namespace, &it.id));
         let groups = report.map(|it| &it.failed_tg_allocs).filter(|it| !it.is_empty());
-        let routes = self.routes.iter().filter(|it| is_own(&it.namespace, &it.job_id)).collect();
-        Ok(Status { summary, containers, routes, unplaced: groups.map(unplaced) })
+        let IngressStatus { routes, problems, .. } = &self.ingress;
+        let problems = problems.iter().filter(|it| is_own(&it.namespace, &it.job_id));
+        let problems = problems.map(|it| it.message.as_str()).collect();
+        let routes = routes.iter().filter(|it| is_own(&it.namespace, &it.job_id)).collect();
+        Ok(Status { summary, containers, routes, problems, unplaced: groups.map(unplaced) })
     }
 }
 
@@ -155,6 +160,12 @@ pub(super) async fn one(app: &App<'_>, format: &OutputFormat) -> Outcome {
     }
     output::line(format!("\n{}", table(&rows)));
     print_problems(app, &status).await;
+    if !cluster.ingress.enabled
+        && status.routes.is_empty()
+        && !app.view.definition.domains.is_empty()
+    {
+        warn("the ingress is off, so it serves no domain", "see `stead ingress status`");
+    }
     Ok(0)
 }
 
@@ -187,7 +198,8 @@ async fn print_problems(app: &App<'_>, status: &Status<'_>) {
         let hint = format!("`stead git status {}` shows the cause", it.name);
         warn("the newest commit may not be deployed", &hint);
     }
-    for notice in &app.view.notices {
+    for notice in app.view.notices.iter().map(String::as_str).chain(status.problems.iter().copied())
+    {
         warn(notice, "");
     }
 }
