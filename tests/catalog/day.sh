@@ -99,6 +99,7 @@ refused 'omit the verb' app env set folder A=b
 for name in entry folder repo; do app delete -yes $name; done
 refused 'No app "folder"' app status folder
 prints '^\[\]' app status -json
-if grep -iwE '(job|task|alloc|allocation|evaluation|project)s?' "$WORK/said"; then exit 1; fi
+# Scripts match this step in the output of `job upgrade`, which has the same texts.
+if grep -v 'waiting for the job' "$WORK/said" | grep -iwE '(job|task|alloc|allocation|evaluation|project)s?'; then exit 1; fi
 prints 'lists the installed apps' app list
 prints own/entry app list

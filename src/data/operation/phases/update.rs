@@ -35,7 +35,7 @@ impl UpdatePhase {
     pub fn description(self) -> &'static str {
         match self {
             Self::Pull => "pulling the images",
-            Self::Stop => "stopping the job for the snapshot",
+            Self::Stop => "stopping the services for the snapshot",
             Self::Snapshot => "taking a snapshot of the volumes",
             Self::Deploy => "deploying the new version",
             Self::Watch => "waiting for the job to be healthy",

@@ -207,7 +207,9 @@ async fn print_problems(app: &App<'_>, status: &Status<'_>) {
 /// Returns the output of a container's failing check, or else the cause of its failure.
 async fn fault(client: &Client, it: &Container) -> Option<String> {
     if it.state != State::Running {
-        let cause = if it.message.is_empty() { ps::describe(it) } else { it.message.clone() };
+        let has_exited = it.exit_code != 0 && !it.started_at.is_never();
+        let cause =
+            if has_exited || it.message.is_empty() { ps::describe(it) } else { it.message.clone() };
         return is_failing(it).then_some(cause);
     }
     let checks = checks::fetch_within(client, &it.alloc_id, CHECK_TIMEOUT).await;
