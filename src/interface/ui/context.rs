@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::http::{HeaderMap, header};
+use stead_model::acl::user::{OPERATOR_POLICY, VIEWER_POLICY};
 use stead_model::acl::{Acl, Permission};
 
 use crate::api::Api;
@@ -57,6 +58,12 @@ impl Context {
         self.acl.allows(permission)
     }
 
+    /// Returns the role of a caller who is not an Admin.
+    pub(crate) fn role(&self) -> Option<&'static str> {
+        let Acl::Limited { policies, .. } = &self.acl else { return None };
+        role_with(|name| policies.iter().any(|it| it.name == name))
+    }
+
     /// Whether ACLs are disabled, so that there is no login.
     pub(crate) fn is_open(&self) -> bool {
         self.session.token.is_none() && self.acl == Acl::Everything
@@ -87,4 +94,10 @@ impl Context {
     pub(crate) fn host(&self) -> &str {
         self.header(header::HOST.as_str())
     }
+}
+
+/// Returns the highest role whose policy is present.
+pub(crate) fn role_with(has_policy: impl Fn(&str) -> bool) -> Option<&'static str> {
+    let roles = [(OPERATOR_POLICY, "Operator"), (VIEWER_POLICY, "Viewer")];
+    roles.into_iter().find(|it| has_policy(it.0)).map(|it| it.1)
 }

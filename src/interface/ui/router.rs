@@ -185,7 +185,7 @@ pub(crate) async fn authenticate(cx: &mut Context, route: &Route) -> Result<()> 
     if let Some(error) = &cx.session.failure {
         return Err(error.clone());
     }
-    Err(UiError::new(StatusCode::UNAUTHORIZED, "You are not logged in, or your token has expired.")
+    Err(UiError::new(StatusCode::UNAUTHORIZED, "You are not logged in, or your login has expired.")
         .hint("Log in again in another tab, then retry here."))
 }
 
@@ -228,5 +228,5 @@ async fn act(
     let body = body
         .map_err(|_| UiError::invalid(format!("The form is incomplete, or larger than {size}.")))?;
     cx.form = Params::parse(&body)?;
-    Ok(handler(&cx).await?.into_response())
+    Ok(handler(&cx).await.map_err(|error| error.shown(cx.role()))?.into_response())
 }

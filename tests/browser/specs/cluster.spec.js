@@ -74,7 +74,7 @@ test("a volume is created, deleted only with its name, and put back", async ({ p
   await expect(page).toHaveURL("/ui/volumes");
   expect(await volumes()).toEqual([]);
 
-  await page.getByRole("link", { name: "Trash" }).click();
+  await page.locator("main").getByRole("link", { name: "Trash" }).click();
   await button(page.getByRole("row", { name: "cluster-spec" }), "Put back").click();
   await page.locator("#confirm-button").click();
   await expect(page.getByText("The data is back")).toBeVisible();

@@ -85,7 +85,7 @@ test("a job is backed up, restored and updated, and a failure is reported", asyn
 
   await shell("echo changed >/data/note");
   await page.getByRole("link", { name: "Restore" }).click();
-  await page.getByLabel("Volume or job").selectOption({ label: "notes-data on atlas" });
+  await page.getByLabel("App or volume").selectOption({ label: "notes-data on atlas" });
   await button("Show the plan").click();
   await expect(page.locator("#restore-plan")).toContainText(/default\/notes.*Replaces the current data/);
   await inspect("restore");

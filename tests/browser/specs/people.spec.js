@@ -53,6 +53,11 @@ test("an Admin invites a person, changes the role, resets the login and removes 
   await page.getByRole("radio", { name: "Viewer" }).check();
   await button(page, "Save role").click();
   await expect(guest.locator(".facts")).toContainText("Viewer");
+  await open(guest, "/ui/profile");
+  for (const url of await guest.locator("#menu a").evaluateAll((all) => all.map((it) => it.href))) {
+    expect((await guest.request.get(url)).status(), url).toBe(200);
+  }
+  expect(await (await guest.request.get("/ui/doctor")).text()).toContain("Your role is Viewer");
 
   await button(row, "Reset login").click();
   await page.locator("#confirm-button").click();

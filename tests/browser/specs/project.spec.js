@@ -251,7 +251,7 @@ test("a project is managed in the browser", async ({ page, context, cleanup }) =
     await page.goto("about:blank");
     await logIn(context, secretOf("management"));
     await open(page, `/ui/variables/var/nomad/jobs/${NAME}/web@default`);
-    await expect(main).toContainText("belongs to the project");
+    await expect(main).toContainText("belongs to the app");
     await expect(main).not.toContainText("stead_salt");
   });
 

@@ -25,7 +25,7 @@ test("an app's page leads to its paths, its privileges and the apps that it reac
   await jobs.running("fetcher");
 
   await open(page, "/ui/jobs/player@default");
-  await page.getByRole("link", { name: "If it were taken over" }).click();
+  await page.getByRole("link", { name: "What this app can access" }).click();
   const list = page.locator("#reach");
   await expect(list.getByRole("heading")).toHaveText(["player"]);
   await expect(list).toContainText("Reads /srv/media (main)");

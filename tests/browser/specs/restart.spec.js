@@ -18,7 +18,7 @@ test("pages, logs and the login survive a restart of the agent", async ({ page, 
   await expect(terminal.locator(".terminal-status")).toContainText("Connected");
   await expect.poll(count).toBeGreaterThan(0);
   await page.getByRole("searchbox").fill("after-restart");
-  await expect(page.getByText("No job matches")).toBeVisible();
+  await expect(page.getByText("No app matches")).toBeVisible();
 
   let before;
   await restartAgent(async () => {

@@ -18,7 +18,11 @@ pub(super) const ROUTES: &[Route<Accounts>] = routes! { |it: Accounts, r|
     Get "users", Management, State => respond(&people::list(&it.cx.store()?)?);
     Put "users/invite", Management, Leader => change(it, r, people::invite).await;
     Put "users/reset", Management, Leader => change(it, r, people::reset).await;
-    Put "users/role", Management, Leader => change(it, r, people::set_role).await;
+    Put "users/role", Management, Leader => if r.param("group") == "true" {
+        change(it, r, people::prepare_role).await
+    } else {
+        change(it, r, people::set_role).await
+    };
     Put "users/delete", Management, Leader => change(it, r, people::delete).await;
     Get "account", AnyToken, State => respond(&profile::read(&it.cx.store()?, &Caller::of(&r).grant())?);
     Put "account/password", AnyToken, Leader => change(it, r, profile::change_password).await;

@@ -7,7 +7,7 @@ use maud::{Markup, Render, html};
 
 use super::Icon;
 
-const NOT_ALLOWED: &str = "Your token does not allow this";
+const NOT_ALLOWED: &str = "Your role does not allow this";
 
 /// A button that posts to an action route.
 #[derive(Debug, Clone)]

@@ -9,6 +9,21 @@ use stead_sys::error::split_hint;
 
 const NANOS_PER_SEC: i64 = 1_000_000_000;
 
+/// Phrases of the system and of libraries, in lowercase, and their meaning.
+const CAUSES: [(&str, &[&str]); 8] = [
+    ("Nothing accepts connections at that address", &["connection refused"]),
+    ("The host name was not found", &["dns error", "failed to lookup address", "no such host"]),
+    ("The host cannot be reached", &["no route to host", "network is unreachable"]),
+    ("The host did not respond in time", &["connection timed out", "operation timed out"]),
+    ("The host closed the connection", &["connection reset", "connection closed before"]),
+    ("The host's certificate is not trusted", &["invalid peer certificate"]),
+    ("The disk is full", &["no space left on device", "disk quota exceeded"]),
+    ("The disk is read-only", &["read-only file system"]),
+];
+/// Links of an error chain that name only a layer of the HTTP client.
+const LAYERS: [&str; 4] =
+    ["error sending request", "client error (Connect)", "tcp connect error", "dns error"];
+
 /// Returns the first eight characters of a UUID.
 pub(crate) fn short_id(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
@@ -114,6 +129,47 @@ pub(crate) fn message_and_hint(text: &str) -> impl Iterator<Item = &str> {
     std::iter::once(message).chain(hint)
 }
 
+/// Starts a chain of errors with its cause in plain words. Any other text stays as it is.
+pub(crate) fn cause_first(text: &str) -> String {
+    let lower = text.to_lowercase();
+    let is_link = |phrase: &&str| lower.split(": ").skip(1).any(|it| it.starts_with(*phrase));
+    match CAUSES.iter().find(|(_, phrases)| phrases.iter().any(is_link)) {
+        Some((cause, _)) if !text.starts_with(*cause) => {
+            let links: Vec<&str> = text.split(": ").filter(|it| !LAYERS.contains(it)).collect();
+            format!("{cause}. Details: {}", links.join(": "))
+        }
+        _ => text.to_owned(),
+    }
+}
+
+/// A text with a time in it. The script replaces it with `pattern`, in which `{full}`, `{day}` and
+/// `{clock}` stand for that time in the browser's zone.
+#[derive(Debug)]
+pub(crate) struct LocalText {
+    pub(crate) text: String,
+    pub(crate) pattern: Option<String>,
+    pub(crate) nanos: i64,
+}
+
+impl LocalText {
+    /// Returns the text for a pattern that has only `{full}`.
+    pub(crate) fn new(pattern: String, nanos: i64) -> Self {
+        Self {
+            text: pattern.replace("{full}", &whole_seconds(nanos)),
+            pattern: Some(pattern),
+            nanos,
+        }
+    }
+
+    pub(crate) fn span(&self) -> Markup {
+        html! { span data-time=(whole_seconds(self.nanos)) data-pattern=[&self.pattern] { (self.text) } }
+    }
+
+    pub(crate) fn option(&self, value: &str, is_selected: bool) -> Markup {
+        html! { option value=(value) selected[is_selected] data-time=(whole_seconds(self.nanos)) data-pattern=[&self.pattern] { (self.text) } }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -132,5 +188,13 @@ mod tests {
     #[test]
     fn text_is_cut_between_characters() {
         assert_eq!([truncate("äöü", 2), truncate("äöü", 3)], ["äö…", "äöü"]);
+    }
+
+    #[test]
+    fn a_chain_of_errors_starts_with_its_cause() {
+        let shown = cause_first("failed to send: tcp connect error: No route to host");
+        assert_eq!(shown, "The host cannot be reached. Details: failed to send: No route to host");
+        assert_eq!(cause_first(&shown), shown);
+        assert_eq!(cause_first("invalid name: `dns error`"), "invalid name: `dns error`");
     }
 }

@@ -123,7 +123,7 @@ fn sidebar(cx: &Context, current: Option<Section>) -> Markup {
                             (section_links(cx, sections, current))
                         }
                     } @else {
-                        @if !group.is_empty() { p.group { (group) } }
+                        @if !group.is_empty() && sections.iter().any(|it| it.is_offered(cx)) { p.group { (group) } }
                         (section_links(cx, sections, current))
                     }
                 }
@@ -161,7 +161,7 @@ fn jump() -> Markup {
                 (Icon::SEARCH)
                 input type="text" role="combobox" aria-label="Jump to" aria-expanded="true"
                     aria-controls="jump-results" autocomplete="off" spellcheck="false" maxlength="200"
-                    placeholder="Jobs, allocations, nodes, services, pages…";
+                    placeholder="Apps, services, nodes, pages…";
             }
             #jump-results role="listbox" aria-label="Results" {}
             p.jump-help {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
-use stead_model::acl::Permission;
+use stead_model::acl::{Capability, Level, Permission};
 use stead_model::reason::Refusal;
 
 use super::{Icon, empty, format, link_button};
@@ -28,7 +28,7 @@ pub(crate) struct Section {
 
 impl Section {
     pub(crate) const OVERVIEW: Self = Self::new("Overview", "/ui/", Icon::OVERVIEW, 'o');
-    pub(crate) const JOBS: Self = Self::new("Jobs", "/ui/jobs", Icon::JOBS, 'j');
+    pub(crate) const JOBS: Self = Self::new("Apps", "/ui/jobs", Icon::JOBS, 'j');
     pub(crate) const SERVICES: Self = Self::new("Services", "/ui/services", Icon::SERVICES, 's');
     pub(crate) const INGRESS: Self = Self::new("Ingress", "/ui/ingress", Icon::INGRESS, 'e');
     pub(crate) const VOLUMES: Self = Self::new("Volumes", "/ui/volumes", Icon::VOLUMES, 'u');
@@ -46,14 +46,14 @@ impl Section {
     pub(crate) const GIT: Self = Self::new("Git", "/ui/git", Icon::GIT, 't');
     pub(crate) const PEOPLE: Self = Self::new("People", "/ui/people", Icon::PEOPLE, 'm');
     pub(crate) const AUDIT: Self = Self::new("Audit", "/ui/audit", Icon::LOGS, 'h');
+    pub(crate) const TRASH: Self = Self::new("Trash", "/ui/volumes/trash", Icon::TRASH, 'x');
 
     /// The group that is collapsed unless it has the current page.
     pub(super) const ADVANCED: &'static str = "Advanced";
     /// The navigation, by group.
-    pub(crate) const GROUPS: [(&'static str, &'static [Self]); 5] = [
-        ("", &[Self::OVERVIEW]),
-        ("Apps", &[Self::JOBS, Self::CATALOG, Self::GIT]),
-        ("Maintenance", &[Self::BACKUPS, Self::UPDATES, Self::ALERTS]),
+    pub(crate) const GROUPS: [(&'static str, &'static [Self]); 4] = [
+        ("", &[Self::OVERVIEW, Self::JOBS, Self::CATALOG, Self::GIT]),
+        ("Maintenance", &[Self::BACKUPS, Self::UPDATES, Self::ALERTS, Self::TRASH]),
         ("Cluster", &[Self::NODES, Self::PEOPLE, Self::AUDIT, Self::DOCTOR]),
         (
             Self::ADVANCED,
@@ -72,7 +72,20 @@ impl Section {
 
     /// Whether the navigation lists the section for the caller.
     pub(crate) fn is_offered(&self, cx: &Context) -> bool {
-        ![Self::PEOPLE, Self::AUDIT].contains(self) || cx.allows(Permission::Management)
+        let is_in = |sections: &[Self]| sections.contains(self);
+        cx.allows(if is_in(&[Self::PEOPLE, Self::AUDIT, Self::DOCTOR, Self::ACCESS]) {
+            Permission::Management
+        } else if is_in(&[Self::BACKUPS, Self::ALERTS, Self::TRASH]) {
+            Permission::Operator(Level::Read)
+        } else if is_in(&[Self::NODES, Self::IMAGES, Self::SERVERS]) {
+            Permission::Node(Level::Read)
+        } else if *self == Self::VARIABLES {
+            Permission::SomeVariable
+        } else if is_in(&[Self::OVERVIEW, Self::JOBS, Self::VOLUMES]) {
+            return true;
+        } else {
+            Permission::Somewhere(&[Capability::ReadJob])
+        })
     }
 
     const fn new(label: &'static str, url: &'static str, icon: Icon, key: char) -> Self {
@@ -154,8 +167,9 @@ impl Page {
 
     /// Returns the page for an error. It turns into the real page when the cause is gone.
     pub(crate) fn error(cx: &Context, error: &UiError) -> Self {
+        let error = &error.shown(cx.role());
         let (icon, title) = match error {
-            error if error.is_denied() => (Icon::LOCK, "Your token does not allow this"),
+            error if error.is_denied() => (Icon::LOCK, "Your role does not allow this"),
             error if error.is_not_found() => (Icon::SEARCH, "Not found"),
             error if error.status.is_server_error() => {
                 (Icon::ALERT, "This page cannot be shown right now")
@@ -164,7 +178,7 @@ impl Page {
         };
         let details = html! {
             p.prewrap { (format::capitalize(&error.message)) }
-            @if let Some(hint) = &error.hint { p { (format::capitalize(hint)) } }
+            @if let Some(hint) = &error.hint { p.prewrap { (format::capitalize(hint)) } }
             @if error.status.is_server_error() { p { "The page retries by itself." } }
             .buttons {
                 (link_button(Icon::OVERVIEW, "Go to the overview", "/ui/"))
@@ -172,7 +186,7 @@ impl Page {
                     (link_button(Icon::SERVERS, "Check the servers", Section::SERVERS.url))
                 }
                 @if error.is_denied() {
-                    (link_button(Icon::KEY, "Log in with another token", &link::login(&cx.url_with(&[]))))
+                    (link_button(Icon::KEY, "Log in as someone else", &link::login(&cx.url_with(&[]))))
                 }
             }
         };

@@ -26,7 +26,7 @@ pub(super) const ROUTES: &[Route] = &[page!("ingress", show)];
 /// The status has no blocking query, because it includes the state of the proxies.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 const MAX_PROBLEMS: usize = 8;
-const MAX_MESSAGE_CHARS: usize = 600;
+const MAX_MESSAGE_CHARS: usize = 4_000;
 const EXAMPLE: &str =
     "service {\n  name = \"web\"\n  port = \"http\"\n  tags = [\"ingress=app.example.com\"]\n}";
 
@@ -52,7 +52,7 @@ async fn show(cx: &Context) -> Result<Page> {
     }
     let route = all.routes.iter().find(|route| route.name == name).ok_or_else(|| {
         UiError::not_found(format!("There is no route “{}”.", cluster::name(name)))
-            .hint("A route is listed until its job is stopped.")
+            .hint("A route is listed until its app is stopped.")
     })?;
     Ok(detail(cx, &report, route).refresh(REFRESH_INTERVAL))
 }
@@ -69,7 +69,7 @@ fn list(cx: &Context, all: &IngressStatus, followed: &[IngressAddress]) -> Page 
     }
     if all.routes.is_empty() {
         let help = html! {
-            p { "Add a tag with a host name to a service. stead then serves it over HTTPS." }
+            p { "Add a domain on the Domains tab of " a href="/ui/jobs" { "an app" } ". In a job file, add a tag with a host name to a service." }
             (command(EXAMPLE))
         };
         return page.body(html! { (problems(all)) (empty(Icon::INGRESS, "No routes", &help)) });
@@ -81,13 +81,13 @@ fn list(cx: &Context, all: &IngressStatus, followed: &[IngressAddress]) -> Page 
     routes.sort_by_key(|route| route.is_ready());
     let (shown, pager) = paginate(cx, &routes);
     let head = html! {
-        th { "Route" } th { "Status" } th.optional { "Address" } th.optional { "Job" }
+        th { "Route" } th { "Status" } th.optional { "Address" } th.optional { "App" }
         th.optional { "Backends" } th.optional { "Certificate" }
     };
     let rows = html! { @for route in shown { (route_row(route)) } };
     page.body(html! {
         (problems(all))
-        form.toolbar data-filter { (search_box(cx, "Search hosts, jobs and services")) }
+        form.toolbar data-filter { (search_box(cx, "Search hosts, apps and services")) }
         @if shown.is_empty() { (cluster::no_match("routes")) } @else { (table("Routes", &head, &rows)) (pager) }
         (public_addresses(followed))
         (nodes(&all.nodes))
@@ -101,7 +101,9 @@ fn title(route: &IngressRoute) -> String {
 /// Splits a message into its cause and its hint.
 fn sentences(text: &str) -> impl Iterator<Item = String> {
     let parts = format::message_and_hint(text).filter(|part| !part.is_empty());
-    parts.map(|part| format::truncate(&format::capitalize(part), MAX_MESSAGE_CHARS))
+    parts.map(|part| {
+        format::truncate(&format::capitalize(&format::cause_first(part)), MAX_MESSAGE_CHARS)
+    })
 }
 
 pub(super) fn message(text: &str) -> Markup {
@@ -237,7 +239,7 @@ fn detail(cx: &Context, report: &IngressReport, route: &IngressRoute) -> Page {
         ("Entry points", text(&route.entry_points.join(", "))),
         ("Clients", text(&clients)),
         ("Middlewares", text(&route.middlewares.join(", "))),
-        ("Job", job(route)),
+        ("App", job(route)),
         ("Service", text(&route.service)),
         ("Requests", text(&requests)),
         ("In progress", text(&route.open.to_string())),
@@ -255,7 +257,7 @@ fn detail(cx: &Context, report: &IngressReport, route: &IngressRoute) -> Page {
 }
 
 fn backends(route: &IngressRoute) -> Markup {
-    let head = html! { th { "Allocation" } th { "Status" } th.optional { "Address" } th.optional { "Node" } };
+    let head = html! { th { "Instance" } th { "Status" } th.optional { "Address" } th.optional { "Node" } };
     let rows = html! {
         @for (position, backend) in route.backends.iter().enumerate() {
             tr id={ "backend-" (position) } {

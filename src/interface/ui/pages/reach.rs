@@ -24,7 +24,7 @@ const MAX_APPS: usize = 200;
 /// Links to the list of one app.
 pub(super) fn app_link(namespace: &str, id: &str) -> Markup {
     let url = link::with_query("/ui/reach", &[("namespace", namespace), ("job", id)]);
-    html! { a href=(url) { "If it were taken over" } }
+    html! { a href=(url) { "What this app can access" } }
 }
 
 fn selection(cx: &Context) -> [(&str, &str); 2] {
@@ -34,8 +34,8 @@ fn selection(cx: &Context) -> [(&str, &str); 2] {
 
 fn reach(cx: &Context) -> impl Future<Output = Result<Page>> {
     let placeholder = html! { .empty role="status" { h2 { "Examining the apps…" } } };
-    let page = Page::new(Section::JOBS, "Reach")
-        .subtitle(html! { span { "What an app could reach if it were taken over" } })
+    let page = Page::new(Section::JOBS, "What apps can access")
+        .subtitle(html! { span { "The files, networks and other apps that are at risk if an app is hacked" } })
         .actions(html! {
             @if !cx.query.get("job").is_empty() { (link_button(Icon::JOBS, "All apps", "/ui/reach")) }
             button.button type="button" data-reload="reach" { (Icon::RESTART) "Check again" }
@@ -47,7 +47,7 @@ fn reach(cx: &Context) -> impl Future<Output = Result<Page>> {
 async fn apps(cx: Context, _: Parts) -> Result<Response> {
     Ok(cluster::fragment(match cx.api.call(v1::reach().given(&selection(&cx))).await {
         Ok(all) if all.is_empty() => {
-            empty(Icon::JOBS, "No apps", &html! { p { "An app is listed once it has a job." } })
+            empty(Icon::JOBS, "No apps", &html! { p { "An app is listed once it has started." } })
         }
         Ok(all) => html! {
             .stack {
@@ -70,7 +70,7 @@ fn app(app: &AppReach) -> Markup {
             (cluster::namespace_tag(&app.namespace))
             @if app.is_stopped { span.tag { "Stopped" } }
             @if app.controls_host() { (badge(Tone::Warning, "Could control the host")) }
-            a href=(link::job(&app.namespace, &app.id)) { "Open the " (if app.is_project { "project" } else { "job" }) }
+            a href=(link::job(&app.namespace, &app.id)) { "Open the " (if app.is_project { "app" } else { "job" }) }
         }
     };
     let body = html! {

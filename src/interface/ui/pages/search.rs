@@ -67,8 +67,8 @@ async fn search(cx: Context, _: Parts) -> Result<Response> {
     if project::may_add(&cx) {
         let pages = [
             ("Add an app", "/ui/apps/new"),
-            ("Run a job", "/ui/jobs/run"),
-            ("Run a Compose project", "/ui/jobs/compose"),
+            ("Run a job file", "/ui/jobs/run"),
+            ("Add a Compose app", "/ui/jobs/compose"),
         ];
         hits.extend(
             pages.map(|(label, url)| Hit::new(Icon::PLUS, "Page", "", label, url.to_owned())),
@@ -89,7 +89,7 @@ async fn objects(cx: &Context, text: &str) -> Vec<Hit> {
     let projects = project::all(cx).await;
     for one in &projects {
         let url = link::project(&one.namespace, &one.name);
-        hits.push(Hit::new(Icon::JOBS, "Project", &one.namespace, &one.name, url));
+        hits.push(Hit::new(Icon::JOBS, "App", &one.namespace, &one.name, url));
     }
     for job in stubs(v1::jobs().read_as()).await.iter().filter(|job| job.parent_id.is_empty()) {
         if projects.iter().any(|one| one.name == job.id && one.namespace == job.namespace) {

@@ -8,12 +8,16 @@ use crate::error::{Result, UiError};
 use crate::html::{field, format};
 
 /// Commands in the API's hints, and the controls that do the same.
-const CONTROLS: [(&str, &str); 6] = [
+const CONTROLS: [(&str, &str); 10] = [
     ("run `stead backup run`", "choose “Back up now”"),
     ("run `stead backup check`", "choose “Check now”"),
     ("run `stead backup repair`", "choose “Repair”"),
     ("run `stead backup cancel`", "cancel it"),
     ("run `stead backup init` again", "edit the target"),
+    ("run `stead backup init`", "set up a target on the Backups page"),
+    ("run `stead backup prune`", "choose “Prune”"),
+    ("run `stead backup disable`", "choose “Turn off”"),
+    ("run `stead backup list`", "choose another backup"),
     ("choose another -name, or pass -replace", "choose another name, or remove it first"),
 ];
 
@@ -22,7 +26,7 @@ pub(super) fn require_admin(cx: &Context) -> Result<()> {
         return Ok(());
     }
     let error = UiError::new(axum::http::StatusCode::FORBIDDEN, "Permission denied");
-    Err(error.hint("Only an admin can change these settings."))
+    Err(error.hint("Only an Admin can change these settings."))
 }
 
 pub(super) fn name_controls(text: &str) -> String {

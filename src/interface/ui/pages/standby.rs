@@ -5,9 +5,10 @@ use stead_api_client::v1;
 use stead_model::acl::Permission;
 use stead_view::{Failover, FailoverRequest, Move, Standby};
 
+use super::backups::sentence;
+use super::cluster;
 use super::jobs::problem::Problem;
 use super::jobs::target;
-use super::{cluster, ingress};
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{Action, Tone, badge, facts, format, notice};
@@ -71,7 +72,7 @@ fn one(cx: &Context, copy: &Standby) -> Markup {
         ("Interval", html! { (duration(copy.interval_millis)) }),
         ("Failover", html! { (if copy.is_automatic { "Automatic" } else { "Manual" }) }),
         (
-            "Jobs",
+            "Apps",
             html! { @if copy.jobs.len() > 1 { (format::truncate(&copy.jobs.join(", "), 200)) } },
         ),
     ];
@@ -79,8 +80,8 @@ fn one(cx: &Context, copy: &Standby) -> Markup {
         [Standby::CURRENT, Standby::STALE, Standby::SOURCE_LOST].contains(&&*copy.status);
     html! {
         (facts(&rows))
-        @if !copy.error.is_empty() { p { (ingress::message(&copy.error)) } }
-        @for text in &copy.warnings { p.muted { (ingress::message(text)) } }
+        @if !copy.error.is_empty() { p { (sentence(&copy.error)) } }
+        @for text in &copy.warnings { p.muted { (sentence(text)) } }
         @if let Some(age) = copy.age().filter(|_| is_usable) { .buttons { (button(cx, copy, &age)) } }
     }
 }
@@ -127,7 +128,7 @@ fn last_failover(failover: &Failover, now: i64) -> Markup {
                 (if failover.estimated { " About " } else { " Up to " }) (duration(failover.lost_millis)) " of writes were lost."
             }
         }
-        @for text in texts.filter(|text| !text.is_empty()) { p { (ingress::message(text)) } }
+        @for text in texts.filter(|text| !text.is_empty()) { p { (sentence(text)) } }
     };
     notice(tone, &format!("Last failover: {}", failover.status), &body)
 }

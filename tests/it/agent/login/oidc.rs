@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use stead_testkit::lab::{Agent, Lan};
 
 use super::provider::{Provider, REDIRECT_URI, script};
+use super::session::Browser;
 use super::{
     ACL, Response, anonymous, as_root, get, merged, one_time, operator, put_method, put_rule,
     server, wait_for_leader, with_token,
@@ -156,4 +157,30 @@ fn login_works_across_three_servers_and_a_leader_change() {
     wait_for_leader(&servers[2]);
     let token = complete(&servers[2], &callback).json();
     assert_eq!(with_token(&servers[1], &token, "GET jobs").status, 200);
+}
+
+#[test]
+fn the_forms_add_a_provider_whose_people_have_names_and_roles() {
+    let (Some(lan), Some(script)) = (Lan::new(STEAD), script()) else { return };
+    let agent = &server(&lan);
+    let provider = &Provider::start(&script, agent);
+    let mut browser = Browser::new();
+    browser
+        .log_in(agent, &as_root(agent, "PUT acl/token", &json!({ "Type": "management" })).json());
+    let config = provider.config(&json!({}));
+    let ca = config["DiscoveryCaPem"][0].as_str().unwrap().replace('+', "%2B");
+    let url = config["OIDCDiscoveryURL"].as_str().unwrap();
+    let form = format!(
+        "name=sso&url={url}&client=stead&secret=stead-secret&scopes=groups&claim=sub&ca={ca}"
+    );
+    browser.post(agent, "/ui/access/sso/methods", &form).assert_page("Saved");
+    browser.post(agent, "/ui/access/sso/methods", &form).assert_page("exists already");
+    browser.post(agent, "/ui/access/sso/methods/sso/address", "a=b").assert_page("Allowed");
+    put_rule(agent, "staff in list.groups", "management", "");
+    for role in ["admin", "operator"] {
+        let form = format!("group=staff&role={role}");
+        browser.post(agent, "/ui/access/sso/methods/sso/groups", &form).assert_page("Saved");
+    }
+    assert_eq!(log_in(agent, provider, "bob").json()["Type"], "client");
+    browser.get(agent, "/ui/people").assert_page("bob (sso)</b></td><td>Operator");
 }

@@ -70,7 +70,7 @@ impl Browser {
         self.send(agent, path, &["-H", &csrf, "-H", &origin, "-H", &key, "-d", form])
     }
 
-    fn log_in(&mut self, agent: &Agent, token: &Value) -> Response {
+    pub(super) fn log_in(&mut self, agent: &Agent, token: &Value) -> Response {
         let response = self.post(agent, "/ui/login", &format!("token={}", secret(token)));
         response.assert_page("\"location\":\"/ui/\"");
         response
@@ -151,7 +151,7 @@ fn only_the_uis_own_pages_can_use_the_cookie() {
     let staff =
         as_root(agent, "PUT acl/token", &json!({ "Type": "client", "Policies": ["staff"] }));
     visitor.log_in(agent, &staff.json());
-    visitor.get(agent, "/ui/access").assert_page("You need a management token");
+    visitor.get(agent, "/ui/access").assert_page("Only an Admin can manage access");
     visitor.post(agent, "/ui/access/tokens", "name=a&type=management").assert_error(403, "denied");
 }
 

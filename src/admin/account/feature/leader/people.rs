@@ -204,3 +204,15 @@ fn keep_last_admin(store: &Store, grant: &Grant, user: &Record) -> NodeApiResult
     let text = format!("the last Admin is {}; make another user an Admin first", user.name);
     Err(fail(ErrorKind::Conflict, text))
 }
+
+/// Creates the policies of a role for a group of an identity provider, and returns their names. An
+/// Admin has none.
+pub(crate) async fn prepare_role(
+    it: Arc<Accounts>,
+    _: Grant,
+    request: Request,
+) -> NodeApiResult<Vec<String>> {
+    let role = request.role()?;
+    ensure_policies(&it.cx, role).await?;
+    Ok(role.policies().iter().map(|(name, _)| (*name).to_owned()).collect())
+}

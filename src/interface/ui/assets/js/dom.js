@@ -12,6 +12,7 @@ export const ORIGIN_KEY_ITEM = "stead-origin-key";
 
 const FULL_TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 const CLOCK_TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
+const WEEKDAY = new Intl.DateTimeFormat("en", { weekday: "long" });
 
 /**
  * Parses HTML that the agent rendered. Never pass any other text.
@@ -26,7 +27,7 @@ export function parse(html) {
 }
 
 /**
- * Converts `time` elements to the browser's time zone.
+ * Converts `time` elements, and texts with a time in them, to the browser's time zone.
  * @param {ParentNode} root
  * @returns {void}
  */
@@ -37,6 +38,14 @@ export function localizeTimes(root) {
     time.title = FULL_TIME.format(date);
     if (time.dataset.local === "full") time.textContent = time.title;
     if (time.dataset.local === "clock") time.textContent = CLOCK_TIME.format(date);
+  }
+  for (const text of root.querySelectorAll("[data-time][data-pattern]")) {
+    const date = new Date(text.getAttribute("data-time") ?? "");
+    if (Number.isNaN(date.getTime())) continue;
+    text.textContent = (text.getAttribute("data-pattern") ?? "")
+      .replace("{full}", FULL_TIME.format(date))
+      .replace("{day}", WEEKDAY.format(date))
+      .replace("{clock}", CLOCK_TIME.format(date));
   }
 }
 

@@ -20,9 +20,9 @@ pub(super) struct Ability {
 
 /// Any of the capabilities grants the ability.
 const IN_NAMESPACES: [(&str, &[Capability]); 6] = [
-    ("See jobs", &[Capability::ListJobs, Capability::ReadJob]),
-    ("Run jobs", &[Capability::SubmitJob, Capability::RegisterJob]),
-    ("Restart allocations", &[Capability::AllocLifecycle]),
+    ("See apps", &[Capability::ListJobs, Capability::ReadJob]),
+    ("Run apps", &[Capability::SubmitJob, Capability::RegisterJob]),
+    ("Restart services", &[Capability::AllocLifecycle]),
     ("Read logs", &[Capability::ReadLogs, Capability::ReadFs]),
     ("Browse files", &[Capability::ReadFs]),
     ("Open a terminal", &[Capability::AllocExec]),
@@ -111,8 +111,8 @@ mod tests {
             AclPolicy { rules: stead_api::acl::rules(&source).unwrap(), ..AclPolicy::default() };
         let found = abilities(&Acl::Limited { policies: vec![policy.into()], own: None });
         let scope = |label| found.iter().find(|it| it.label == label).unwrap().scope.as_deref();
-        assert_eq!(scope("See jobs"), Some("All namespaces, except secret"));
-        assert_eq!(scope("Run jobs"), Some("team"));
+        assert_eq!(scope("See apps"), Some("All namespaces, except secret"));
+        assert_eq!(scope("Run apps"), Some("team"));
         assert_eq!(scope("Read variables"), Some("team/app/*"));
         assert_eq!((scope("See nodes"), scope("Drain nodes")), (Some(""), None));
     }

@@ -5,7 +5,7 @@ mod policies;
 mod policy_text;
 mod profile;
 mod roles;
-mod sso;
+pub(super) mod sso;
 mod tokens;
 
 use maud::{Markup, html};
@@ -34,6 +34,9 @@ pub(super) const ROUTES: &[Route] = &[
     action!("access/roles/*", roles::save),
     action!("access/roles/*/delete", roles::delete),
     page!("access/sso", sso::page),
+    action!("access/sso/methods", sso::add_method),
+    action!("access/sso/methods/*/groups", sso::add_group),
+    action!("access/sso/methods/*/address", sso::allow_address),
     action!("access/sso/methods/*/delete", sso::delete_method),
     action!("access/sso/rules/*/delete", sso::delete_rule),
     redirect!("access/tokens", |_| TOKENS.to_owned()),
@@ -97,11 +100,10 @@ fn unavailable(cx: &Context) -> Option<Page> {
         return None;
     } else {
         let steps = html! {
-            p { "Only a management token can see and change tokens, policies and roles. For a login with one, run this on a server:" }
-            (command("sudo stead ui"))
+            p { "Ask an Admin for a token, or for another role." }
             .buttons { (link_button(Icon::LOCK, "View your permissions", "/ui/profile")) }
         };
-        empty(Icon::LOCK, "You need a management token", &steps)
+        empty(Icon::LOCK, "Only an Admin can manage access", &steps)
     };
     Some(Page::new(Section::ACCESS, "Access").body(body))
 }

@@ -168,7 +168,7 @@ fn help() -> Markup {
                 row("host_volume", "Mounting host volumes"),
                 row("node", "Nodes and draining"),
                 row("agent", "Agent settings and logs"),
-                row("operator", "Raft, snapshots and keys"),
+                row("operator", "Servers, their state and keys (not the Operator role)"),
             ]))
             p.muted {
                 "Each takes a " code { "policy" } " of " code { "read" } ", " code { "write" } " or "

@@ -34,7 +34,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let body = html! {
         @if !missing.is_empty() {
             (notice(Tone::Warning, "Some of your policies do not exist", &html! {
-                p { (format::truncate(&missing.join(", "), 300)) ". They grant nothing until an administrator creates them." }
+                p { (format::truncate(&missing.join(", "), 300)) ". They grant nothing until an Admin creates them." }
             }))
         }
         div id=(account::STEPS) data-keep {}
@@ -43,7 +43,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
             .stack {
                 @if let Some(user) = &user { (account::login_card(user)) }
                 @else if is_logged_in { (card("Token", &details(cx, &token))) }
-                @if !policies.is_empty() { (card("Policies", &rules(&policies))) }
+                @if !policies.is_empty() && cx.role().is_none() { (card("Policies", &rules(&policies))) }
             }
         }
     };
@@ -54,9 +54,9 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         @if is_logged_in { (Action::new("Log out", "/ui/logout").icon(Icon::LOGOUT)) }
     };
     let subtitle = html! {
-        @if is_logged_in { "Logged in as " (name_of(&token)) } @else { "Not logged in. The anonymous policy applies." }
+        @if is_logged_in { "Logged in as " (name_of(&token)) @if let Some(role) = cx.role() { ", " (role) } } @else { "Not logged in. The anonymous policy applies." }
     };
-    Ok(Page::new(Section::ACCESS, "Profile").subtitle(subtitle).actions(actions).body(body))
+    Ok(Page::new(Section::OVERVIEW, "Profile").subtitle(subtitle).actions(actions).body(body))
 }
 
 fn details(cx: &Context, token: &AclToken) -> Markup {
@@ -80,7 +80,7 @@ fn details(cx: &Context, token: &AclToken) -> Markup {
 fn permissions(acl: &Acl) -> Markup {
     if *acl == Acl::Everything {
         return html! {
-            p { "Everything. You can run any job, read every secret and change who has access." }
+            p { "Everything. You can run any app, read every secret and change who has access." }
             p.muted { a href="/ui/people" { "Invite people" } " and " a href=(TOKENS) { "create tokens" } " for scripts, with only the access that they need." }
         };
     }

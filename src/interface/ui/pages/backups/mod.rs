@@ -14,6 +14,8 @@ use stead_view::{BackupOperation, BackupOverview, BackupProblem, BackupStatus};
 
 use super::jobs::placement::prose;
 use super::jobs::problem::{Problem, Remedy};
+use super::jobs::schedule;
+use super::project::wording;
 use super::{cluster, settings_form};
 use crate::context::Context;
 use crate::error::Result;
@@ -51,8 +53,7 @@ async fn show(cx: &Context) -> Result<Page> {
     let page = Page::new(Section::BACKUPS, "Backups").refresh(IDLE_INTERVAL);
     let is_admin = cx.allows(Permission::Management);
     if !status.configured {
-        let subtitle =
-            html! { span { "The cluster state, configuration and volumes of all nodes" } };
+        let subtitle = html! { span { "Your apps, with their settings and data" } };
         return Ok(page.subtitle(subtitle).body(empty(
             Icon::BACKUPS,
             "No backups",
@@ -70,7 +71,7 @@ async fn show(cx: &Context) -> Result<Page> {
             (Action::new("Back up now", "/ui/backups/run").icon(Icon::PLAY).primary().allowed(may_run))
             (test_button().allowed(may_run))
             (Action::new("Check now", "/ui/backups/check").icon(Icon::CHECK).allowed(may_run))
-            (link_button(Icon::REVERT, "Restore", "/ui/backups?restore=1"))
+            @if is_admin { (link_button(Icon::REVERT, "Restore", "/ui/backups?restore=1")) }
         }
     };
     let health = match problems.first() {
@@ -89,7 +90,7 @@ async fn show(cx: &Context) -> Result<Page> {
         (tables::missing(&status.items, is_admin))
         (tables::covered(&status.items))
         (tables::history(&status.history, cx.now))
-        (settings(&status, is_admin))
+        (settings(&status, is_admin, cx.now))
     }))
 }
 
@@ -156,7 +157,7 @@ fn tone(problem: &BackupProblem) -> Tone {
 
 /// Renders a message of the API, in which a hint may follow the cause.
 pub(super) fn sentence(text: &str) -> Markup {
-    let text = settings_form::name_controls(text);
+    let text = wording::plain(&settings_form::name_controls(text));
     let parts: Vec<String> = format::message_and_hint(&text).map(format::capitalize).collect();
     prose(&parts.join(". "))
 }
@@ -170,7 +171,7 @@ fn set_up(is_admin: bool) -> Markup {
     html! {
         p { "Without a backup, your apps, secrets and volumes are lost with the disk." }
         @if is_admin { .buttons { a.button.primary href=(setup::URL) { "Set up backups" } } }
-        @else { p { "An admin can set up backups." } }
+        @else { p { "An Admin can set up backups." } }
     }
 }
 
@@ -220,9 +221,11 @@ fn figures(status: &BackupStatus, now: i64) -> Markup {
     }
 }
 
-fn settings(status: &BackupStatus, is_admin: bool) -> Markup {
+fn settings(status: &BackupStatus, is_admin: bool, now: i64) -> Markup {
     let config = &status.config;
-    let check = html! { (cluster::mono(&config.check_schedule)) ", with " (config.check_percent) "% of the data" };
+    let when = |cron: &str| schedule::local(cron, &config.time_zone, now).span();
+    let check =
+        html! { (when(&config.check_schedule)) ", with " (config.check_percent) "% of the data" };
     let consequence = "No further backups are made, and this server deletes its recovery key. The \
                        existing backups can then be restored only with your own copy of the key.";
     let off =
@@ -232,10 +235,9 @@ fn settings(status: &BackupStatus, is_admin: bool) -> Markup {
         &html! { @if is_admin { a.button.small href=(setup::URL) { "Edit" } (off.small()) } },
         &html! {
             (facts(&[
-                ("Backups", html! { (setup::schedule_label(&config.schedule)) }),
+                ("Backups", when(&config.schedule)),
                 ("Checks", check),
-                ("Prunes", cluster::mono(&config.prune_schedule)),
-                ("Time zone", html! { (config.time_zone) }),
+                ("Removal of old backups", when(&config.prune_schedule)),
             ]))
         },
     )

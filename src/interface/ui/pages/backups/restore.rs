@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 use stead_api_client::v1;
-use stead_model::Timestamp;
 use stead_view::{Backup, JobStub, RestorePlan, RestoreRequest};
 
 use super::{cluster, nanos, paragraphs};
@@ -50,19 +49,19 @@ pub(super) async fn form(cx: &Context) -> Result<Page> {
             input type="hidden" name="from" value=(from);
             @if !from.is_empty() { p { "From the target " (cluster::mono(from)) } }
             .cluster-fields {
-                (field("Volume or job", &subject_select(cx, &subjects(&backups, &jobs)), ""))
+                (field("App or volume", &subject_select(cx, &subjects(&backups, &jobs)), ""))
                 (field("Backup", &backup_select(cx, &backups), ""))
                 (field("Destination", &mode, ""))
             }
             .form-error role="alert" data-keep {}
             .buttons {
                 button.button.primary disabled[!may_restore] { "Show the plan" }
-                span.muted { @if may_restore { "Nothing changes yet." } @else { "A restore needs a management token." } }
+                span.muted { @if may_restore { "Nothing changes yet." } @else { "Only an Admin can restore." } }
             }
         }
     };
     Ok(page.body(html! {
-        (card("Restore a volume or a job", &fields))
+        (card("Restore an app or a volume", &fields))
         #restore-plan.cluster-result data-keep aria-live="polite" {}
         p.muted { code { "stead backup restore -all" } " rebuilds a lost server on a new host." }
     }))
@@ -98,7 +97,7 @@ fn subject_select(cx: &Context, subjects: &BTreeSet<Subject<'_>>) -> Markup {
     html! {
         select name="subject" required {
             option value="" { "Choose…" }
-            @for (kind, label) in [("volume", "Volumes"), ("job", "Jobs, with their volumes")] {
+            @for (kind, label) in [("job", "Apps, with their settings and data"), ("volume", "Single volumes")] {
                 optgroup label=(label) {
                     @for it in subjects.iter().filter(|it| it.kind == kind) {
                         option value=(json!([it.kind, it.name, it.namespace, it.node]).to_string()) selected[is_selected(it)] {
@@ -118,10 +117,9 @@ fn backup_select(cx: &Context, backups: &[Backup]) -> Markup {
         select name="backup" {
             option value="" { "The newest that has the data" }
             @for backup in backups {
-                option value=(backup.id) selected[backup.id == cx.query.get("backup")] {
-                    (Timestamp(nanos(backup.time)).rfc3339().replace('T', " ").replace('Z', " UTC"))
-                    ", " (format::bytes(backup.size_bytes)) @if !backup.complete { ", partial" }
-                }
+                @let age = format::duration(cx.now.saturating_sub(nanos(backup.time)));
+                @let pattern = format!("{{full}} ({age} ago), {}{}", format::bytes(backup.size_bytes), if backup.complete { "" } else { ", partial" });
+                (format::LocalText::new(pattern, nanos(backup.time)).option(&backup.id, backup.id == cx.query.get("backup")))
             }
         }
     }
@@ -162,7 +160,8 @@ pub(super) async fn plan(cx: &Context) -> Result<Outcome> {
             "The current data goes to the trash for 7 days. If the restore fails, it stays in place.",
         )
     };
-    Ok(Outcome::show(card("Plan", &html! { (describe(&plan, cx.now)) .buttons { (start) } })))
+    let plan = card("Plan", &html! { (describe(&plan, cx.now)) .buttons { (start) } });
+    Ok(Outcome::show(html! { div data-widget="reveal" { (plan) } }))
 }
 
 pub(super) async fn start(cx: &Context) -> Result<Outcome> {
@@ -171,9 +170,11 @@ pub(super) async fn start(cx: &Context) -> Result<Outcome> {
 }
 
 fn describe(plan: &RestorePlan, now: i64) -> Markup {
-    let backup = html! { (cluster::mono(&plan.backup_id)) ", made " (format::ago(nanos(plan.backup_time), now)) };
-    let jobs =
-        if plan.stop_jobs.is_empty() { "None".to_owned() } else { plan.stop_jobs.join(", ") };
+    let time = nanos(plan.backup_time);
+    let backup = html! { (format::time(time)) ", " (format::ago(time, now)) };
+    let names: Vec<&str> =
+        plan.stop_jobs.iter().map(|it| it.trim_start_matches("default/")).collect();
+    let jobs = if names.is_empty() { "None".to_owned() } else { names.join(", ") };
     let head = html! { th { "Data" } th.optional { "Node" } th { "Destination" } th.optional.number { "Size" } };
     let rows = html! {
         @for volume in &plan.volumes {
@@ -189,7 +190,7 @@ fn describe(plan: &RestorePlan, now: i64) -> Markup {
     };
     html! {
         @if !plan.warnings.is_empty() { (notice(Tone::Warning, "Warnings", &paragraphs(&plan.warnings))) }
-        (facts(&[("Backup", backup), ("Job definition", html! { (plan.job) }), ("Restarted jobs", html! { (jobs) })]))
+        (facts(&[("Backup", backup), ("Restored settings", html! { (plan.job.trim_start_matches("default/")) }), ("Apps that restart", html! { (jobs) })]))
         @if !plan.volumes.is_empty() { (table("Restored data", &head, &rows)) }
     }
 }

@@ -14,23 +14,14 @@ use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Icon, Page, Section, Tab, Tone, card, command, field, format, notice};
 use crate::link;
+use crate::pages::jobs::schedule::local;
 use crate::pages::settings_form::{certificates, lines, more, optional, plain, required, secret};
 use crate::response::Outcome;
 
 pub(super) const URL: &str = "/ui/backups/setup";
 const KINDS: [(&str, &str); 3] =
     [("sftp", "Storage Box or SFTP"), ("s3", "S3"), ("directory", "Directory")];
-const SCHEDULES: [(&str, &str); 5] = [
-    ("15 4 * * *", "Every night at 04:15"),
-    ("15 */6 * * *", "Every 6 hours"),
-    ("15 * * * *", "Every hour"),
-    ("15 4 * * sun", "Every Sunday at 04:15"),
-    ("off", "Only on request"),
-];
-
-pub(super) fn schedule_label(cron: &str) -> &str {
-    SCHEDULES.into_iter().find(|it| it.0 == cron).map_or(cron, |it| it.1)
-}
+const SCHEDULES: [&str; 5] = ["15 4 * * *", "15 */6 * * *", "15 * * * *", "15 4 * * sun", "off"];
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let name = cx.query.get("target");
@@ -55,7 +46,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
             input type="hidden" name="next" value=(cx.query.get("next"));
             (location(kind, &stored))
             .stack.tight {
-                (more(if is_first { "Schedule and retention" } else { "Retention" }, &schedule(&config, is_first)))
+                (more(if is_first { "Schedule and retention" } else { "Retention" }, &schedule(&config, is_first, cx.now)))
                 (more("Connect to existing backups", &key))
                 (more("More options", &options(kind, &stored)))
             }
@@ -74,7 +65,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         (false, false) => "Add a target",
     };
     let subtitle = html! {
-        span { "Encrypted" } @if is_first { span { (schedule_label(&config.schedule)) } } span { "Keeps the " (config.retention()) }
+        span { "Encrypted" } @if is_first { (local(&config.schedule, &config.time_zone, cx.now).span()) } span { "Keeps the " (config.retention()) }
     };
     let page = Page::new(Section::BACKUPS, title).fixed().subtitle(subtitle).tabs(tabs.into(), tab);
     Ok(page.body(card("Where to store the backups", &form)))
@@ -126,15 +117,15 @@ fn options(kind: &str, it: &BackupTargetForm) -> Markup {
     }
 }
 
-fn schedule(config: &BackupConfig, is_first: bool) -> Markup {
+fn schedule(config: &BackupConfig, is_first: bool, now: i64) -> Markup {
     let number = |label: &str, name: &str, value: u32| {
         field(label, &html! { input name=(name) value=(value) inputmode="numeric"; }, "")
     };
     let current = config.schedule.as_str();
     let schedules = html! {
         select name="schedule" {
-            option value=(current) { (schedule_label(current)) }
-            @for (cron, label) in SCHEDULES { @if cron != current { option value=(cron) { (label) } } }
+            (local(current, &config.time_zone, now).option(current, true))
+            @for cron in SCHEDULES { @if cron != current { (local(cron, &config.time_zone, now).option(cron, false)) } }
         }
     };
     html! {
@@ -142,7 +133,7 @@ fn schedule(config: &BackupConfig, is_first: bool) -> Markup {
             .cluster-fields {
                 (field("Back up", &schedules, ""))
                 (optional("Or a cron expression", "cron", "", ""))
-                (optional("Time zone", "time_zone", &config.time_zone, ""))
+                (optional("Time zone", "time_zone", &config.time_zone, "The schedule follows this zone. Times are shown in your own."))
             }
         }
         .cluster-fields { (number("Newest backups to keep", "last", config.keep_last)) (number("Daily backups to keep", "daily", config.keep_daily)) }

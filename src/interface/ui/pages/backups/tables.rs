@@ -35,13 +35,13 @@ fn items_card(
     head: &Markup,
     cells: impl Fn(&BackupItem) -> Markup,
 ) -> Markup {
-    let head = html! { th { "Name" } th.optional { "Node" } th.optional { "Jobs" } (head) };
+    let head = html! { th { "Name" } th.optional { "Node" } th.optional { "Apps" } (head) };
     let rows =
         html! { @for item in items.iter().take(MAX_ITEMS) { tr { (name(item)) (cells(item)) } } };
     let body = html! {
         (table(title, &head, &rows))
         @if items.len() > MAX_ITEMS {
-            p.muted { code { "stead backup status" } " lists " (items.len() - MAX_ITEMS) " more." }
+            p.muted { (items.len() - MAX_ITEMS) " more are on the Data tabs of their apps." }
         }
     };
     html! { @if !items.is_empty() { (card(title, &body)) } }

@@ -11,22 +11,22 @@ use crate::error::Result;
 use crate::html::{
     Icon, Page, Section, Tone, empty, format, paginate, search_box, segments, table,
 };
-use crate::pages::project::add;
+use crate::pages::project::{add, wording};
 
 const TYPES: [&str; 7] =
-    ["Project", "Service", "System", "Batch", "System batch", "Periodic", "Parameterized"];
+    ["App", "Service", "System", "Batch", "System batch", "Periodic", "Parameterized"];
 /// Maximum number of namespaces in the filter.
 const MAX_NAMESPACES: usize = 200;
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let jobs = report::all(cx).await?;
-    let page = Page::new(Section::JOBS, "Jobs");
+    let page = Page::new(Section::JOBS, "Apps");
     if jobs.is_empty() {
         return Ok(page.body(add::first_app(cx)));
     }
     let page = page.actions(add::button(cx));
     let words: Vec<String> = cx.query.get("q").split_whitespace().map(str::to_lowercase).collect();
-    let (kind, namespace) = (cx.query.get("type"), cx.query.get("namespace"));
+    let (kind, namespace) = (selected_kind(cx), cx.query.get("namespace"));
     let mut found: Vec<&Assessed> = (jobs.iter())
         .filter(|one| kind.is_empty() || kind_of(one).eq_ignore_ascii_case(kind))
         .filter(|one| matches!(namespace, "" | "*") || one.job.namespace == namespace)
@@ -38,27 +38,35 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     found.sort_by_key(|one| Reverse(urgency(one)));
     let (shown, pager) = paginate(cx, &found);
     let head = html! {
-        th { "Job" } th { "Health" } th.optional { "Type" } th.optional { "Activity" } th.optional { "Updated" }
+        th { "Name" } th { "Health" } th.optional { "Type" } th.optional { "Activity" } th.optional { "Updated" }
     };
     let rows = html! { @for one in shown { (row(cx, one)) } };
     Ok(page.body(html! {
         (report::partial_notice(&jobs))
         (toolbar)
         @if found.is_empty() {
-            (empty(Icon::SEARCH, "No job matches", &html! {
+            (empty(Icon::SEARCH, "No app matches", &html! {
                 p { "The search covers names, images and host names." }
                 .buttons { a.button href="/ui/jobs" { "Clear the filters" } }
             }))
         } @else {
-            (table("Jobs", &head, &rows))
+            (table("Apps", &head, &rows))
             (pager)
         }
     }))
 }
 
+/// Earlier releases link to the type `project`.
+fn selected_kind(cx: &Context) -> &str {
+    match cx.query.get("type") {
+        "project" => "app",
+        kind => kind,
+    }
+}
+
 fn kind_of(one: &Assessed) -> &'static str {
     if one.is_project {
-        return "Project";
+        return "App";
     }
     report::kind(&one.job.kind, one.job.periodic.as_ref(), one.job.parameterized)
 }
@@ -98,10 +106,10 @@ fn toolbar(cx: &Context, all: &[Assessed], found: &[&Assessed]) -> Markup {
     });
     let options: Vec<(&str, &str)> = labels.iter().map(|(value, text)| (*value, &**text)).collect();
     let namespaces: BTreeSet<&str> = all.iter().map(|one| one.job.namespace.as_str()).collect();
-    let (kind, namespace) = (cx.query.get("type"), cx.query.get("namespace"));
+    let (kind, namespace) = (selected_kind(cx), cx.query.get("namespace"));
     html! {
         form.toolbar.job-filters data-filter role="search" {
-            (search_box(cx, "Search jobs"))
+            (search_box(cx, "Search apps"))
             (segments(cx, "health", &options))
             select.end name="type" aria-label="Type" {
                 option value="" { "All types" }
@@ -128,11 +136,11 @@ fn row(cx: &Context, one: &Assessed) -> Markup {
         tr id=(one.element_id("job")) {
             td.job-name {
                 (one.name("row-link"))
-                @if !job.image.is_empty() { small.mono.truncate { (format::truncate(&job.image, 100)) } }
+                @if !job.image.is_empty() { small.mono { (format::truncate(&wording::without_digests(&job.image), 100)) } }
             }
             td.job-health {
                 (one.health.badge())
-                @if let Some(problem) = one.health.problems.first() { small.optional.truncate { (problem.summary()) } }
+                @if let Some(problem) = one.health.problems.first() { small.optional { (problem.summary()) } }
             }
             td.optional.muted { (kind_of(one)) }
             td.optional.nowrap {

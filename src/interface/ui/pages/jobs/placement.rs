@@ -12,7 +12,7 @@ use crate::html::{Tone, format, notice};
 
 /// Maximum number of reasons per group.
 const MAX_REASONS: usize = 6;
-const MAX_TEXT_CHARS: usize = 400;
+const MAX_TEXT_CHARS: usize = 4_000;
 
 /// One reason why nodes were rejected. Code in both texts is in backticks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub(crate) fn title(group: &str, metric: &AllocMetric) -> String {
 
 /// Renders text whose code is in backticks.
 pub(crate) fn prose(text: &str) -> Markup {
-    with_code(&format::truncate(text, MAX_TEXT_CHARS))
+    with_code(&format::truncate(&format::cause_first(text), MAX_TEXT_CHARS))
 }
 
 /// Returns at least one reason. Exhausted nodes come first, because they match the job otherwise.

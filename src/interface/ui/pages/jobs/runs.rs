@@ -43,7 +43,7 @@ fn figures(cx: &Context, job: &JobReport) -> Markup {
     let last = last_launch(job);
     html! {
         .stats {
-            (figure("Schedule", schedule::describe(periodic), html! { (overlap) }))
+            (figure("Schedule", schedule::describe(periodic, cx.now), html! { (overlap) }))
             (figure("Last run", when(last, "Never"), exact(last)))
             (figure("Next run", when(next, "None"), exact(next)))
         }

@@ -7,24 +7,44 @@ use stead_model::Timestamp;
 use stead_model::policy::PeriodicConfig;
 use stead_view::JobReport;
 
-use crate::html::format;
+use crate::html::format::LocalText;
 
 const MAX_EXPRESSIONS: usize = 4;
 const DAYS: [&str; 8] =
     ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
 
-/// Returns the schedule in words, or as cron expressions where no short phrase fits.
-pub(crate) fn describe(periodic: &PeriodicConfig) -> Markup {
-    let zone = if periodic.time_zone.is_empty() { "UTC" } else { &periodic.time_zone };
+/// Returns the schedule in words. The tooltip has the cron expression.
+pub(crate) fn describe(periodic: &PeriodicConfig, now: i64) -> Markup {
     html! {
         @for (position, cron) in periodic.crons().take(MAX_EXPRESSIONS).enumerate() {
             @if position > 0 { ", " }
-            @match words(cron) {
-                Some(text) => { span title=(cron) { (text) @if text.contains(" at ") { " " (zone) } } }
-                None => { code title=(zone) { (format::truncate(cron, 60)) } }
-            }
+            span title=(cron) { (local(cron, &periodic.time_zone, now).span()) }
         }
     }
+}
+
+/// Describes a schedule by its next run, so that the browser can show it in its own time zone.
+pub(crate) fn local(cron: &str, zone: &str, now: i64) -> LocalText {
+    let zone = if zone.is_empty() { "UTC" } else { zone };
+    let periodic = PeriodicConfig {
+        spec: cron.to_owned(),
+        time_zone: zone.to_owned(),
+        ..PeriodicConfig::default()
+    };
+    let Some(Timestamp(nanos)) = periodic.next_launch(Timestamp(now)) else {
+        return LocalText { text: "Only on request".to_owned(), pattern: None, nanos: 0 };
+    };
+    let text = words(cron).unwrap_or_else(|| "Custom".to_owned());
+    let pattern = match text.split(' ').next().unwrap_or_default() {
+        "Every" => return LocalText { text, pattern: None, nanos },
+        "Daily" => "Daily at {clock}",
+        // In another zone, these can fall on other days.
+        kind @ ("Custom" | "Weekdays" | "Monthly") => {
+            return LocalText::new(format!("{kind}, next on {{full}}"), nanos);
+        }
+        _ => "{day}s at {clock}",
+    };
+    LocalText { text: format!("{text} {zone}"), pattern: Some(pattern.to_owned()), nanos }
 }
 
 /// Returns the time of the next launch in Unix nanoseconds, or 0 if there is none.
@@ -51,6 +71,7 @@ pub(super) fn words(cron: &str) -> Option<String> {
     let step = |field: &str, period: usize| {
         number(field.strip_prefix("*/")?).filter(|step| *step > 1 && period.is_multiple_of(*step))
     };
+    let named_day = DAYS.iter().position(|it| it[..3].eq_ignore_ascii_case(weekday));
     let time = || Some(format!("{:02}:{:02}", number(hour)?, number(minute)?));
     Some(match (hour, day, weekday) {
         ("*", "*", "*") if matches!(minute, "*" | "*/1") => "Every minute".to_owned(),
@@ -61,7 +82,7 @@ pub(super) fn words(cron: &str) -> Option<String> {
         }
         (_, "*", "*") => format!("Daily at {}", time()?),
         (_, "*", "1-5") => format!("Weekdays at {}", time()?),
-        (_, "*", _) => format!("{}s at {}", DAYS.get(number(weekday)?)?, time()?),
+        (_, "*", _) => format!("{}s at {}", DAYS.get(number(weekday).or(named_day)?)?, time()?),
         (_, _, "*") => format!("Monthly on day {} at {}", number(day)?, time()?),
         _ => return None,
     })
@@ -98,5 +119,14 @@ mod tests {
             "",
         ];
         assert_eq!(crons.map(words), [const { None }; 7]);
+    }
+
+    #[test]
+    fn a_schedule_carries_its_next_run_for_the_browser() {
+        let weekly = local("45 5 * * sun", "Europe/Berlin", 0);
+        assert_eq!(weekly.text, "Sundays at 05:45 Europe/Berlin");
+        assert!(weekly.span().0.contains("1970-01-04T04:45:00Z"));
+        assert_eq!(local("0 3 * 6 *", "", 0).text, "Custom, next on 1970-06-01T03:00:00Z");
+        assert_eq!(local("off", "", 0).text, "Only on request");
     }
 }

@@ -221,7 +221,7 @@ fn details(job: &Job) -> Markup {
         ("Datacenters", text(if datacenters == "*" { "Any" } else { &datacenters })),
         ("Node pool", text(&job.node_pool)),
         ("Priority", html! { (job.priority) }),
-        ("Reach", crate::pages::reach::app_link(&job.namespace, app)),
+        ("Security", crate::pages::reach::app_link(&job.namespace, app)),
     ]);
     let keys: Vec<String> =
         job.meta.keys().take(MAX_META).map(|key| format::truncate(key, 60)).collect();

@@ -41,9 +41,9 @@ pub(super) async fn buttons(cx: &Context, node: &Node) -> Result<Markup> {
     let pause = action("Mark ineligible", "eligibility").field("eligibility", "ineligible").confirm(
         format!("Mark {name} as ineligible?"),
         if has_other_node {
-            "Running allocations stay. New ones, including updates, go to other nodes."
+            "Running services stay. New ones, including updates, go to other nodes."
         } else {
-            "Running allocations stay. No other node is eligible, so new jobs and updates will wait."
+            "Running services stay. No other node is eligible, so new apps and updates will wait."
         },
     );
     let resume = action("Mark eligible", "eligibility").field("eligibility", "eligible");
@@ -69,7 +69,7 @@ async fn purge_effect(cx: &Context, node: &Node) -> String {
     let all = cx.api.unwatched().call(v1::node_data()).await.unwrap_or_default();
     match all.iter().find(|data| data.node_id.as_str() == node.id) {
         Some(data) => format!(
-            "The {}. Their jobs wait until you start the host, fail them over or restore a backup. \
+            "The {}. Their apps wait until you start the host, fail them over or restore a backup. \
              {effect}",
             data.summary()
         ),
@@ -84,18 +84,18 @@ fn drain_dialog(name: &str, action: Action, has_other_node: bool) -> Markup {
     let fields = html! {
         @if !has_other_node {
             (notice(Tone::Bad, "Everything will stop", &html! {
-                p { "No other node can take these jobs. They stay down until you mark this node eligible again. "
+                p { "No other node can take these apps. They stay down until you mark this node eligible again. "
                     "Upgrading stead or rebooting the host needs no drain." }
             }))
         }
-        (field("Stop the remaining allocations", &deadline, "Until then, services move at the pace of their migrate block, and batch jobs can finish."))
-        label.check { input type="checkbox" name="keep_system"; "Keep system jobs running" }
+        (field("Stop the remaining services", &deadline, "Until then, services move gradually, and one-off work can finish."))
+        label.check { input type="checkbox" name="keep_system"; "Keep the services that run on every node" }
     };
     let title = format!("Drain {name}?");
     let text = if has_other_node {
-        "Its allocations move to other nodes, and it accepts no new ones. A job whose data is on this node stops and waits for it."
+        "Its services move to other nodes, and it accepts no new ones. An app whose data is on this node stops and waits for it."
     } else {
-        "Its allocations stop, and it accepts no new ones."
+        "Its services stop, and it accepts no new ones."
     };
     dialog("drain", &title, &fields, &action.destructive(&title, text))
 }
@@ -120,26 +120,26 @@ pub(super) fn drain_notice(cx: &Context, node: &Node, allocs: &[Allocation]) -> 
             p {
                 "Started " (format::ago(drain.started_at.0, cx.now)) ". "
                 @if drain.deadline > Nanos::ZERO {
-                    "Allocations that remain are stopped " (format::ago(drain.force_deadline.0, cx.now)) "."
+                    "Services that remain are stopped " (format::ago(drain.force_deadline.0, cx.now)) "."
                 } @else if drain.deadline == Nanos::ZERO {
                     "There is no deadline."
                 }
-                @if drain.ignore_system_jobs { " System jobs keep running." }
+                @if drain.ignore_system_jobs { " Those that run on every node stay." }
             }
         };
-        let title = format!("Draining: {} left", format::count(remaining, "allocation"));
+        let title = format!("Draining: {} left", format::count(remaining, "service"));
         return notice(Tone::Info, &title, &body);
     }
     let drained = node.last_drain.as_ref().filter(|drain| drain.status == "complete");
     let body = html! {
         p {
             @if let Some(drain) = drained { "Its last drain completed " (format::ago(drain.updated_at.0, cx.now)) ". " }
-            "Mark it eligible to run jobs here again."
+            "Mark it eligible to run apps here again."
         }
     };
     html! {
         @if node.status() == NodeStatus::Ready && node.scheduling_eligibility() == Eligibility::Ineligible {
-            (notice(Tone::Warning, "This node accepts no new allocations", &body))
+            (notice(Tone::Warning, "This node accepts no new services", &body))
         }
     }
 }

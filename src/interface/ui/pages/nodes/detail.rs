@@ -1,6 +1,6 @@
 //! A node's header, and its Overview and Attributes tabs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 use stead_api_client::v1;
@@ -98,7 +98,7 @@ pub(super) async fn overview(cx: &Context) -> Result<Page> {
     let shown: Vec<&Allocation> =
         allocs.iter().filter(|it| shows_all || !it.has_exited()).collect();
     let table = if shown.is_empty() {
-        let help = html! { p { "The scheduler places allocations here while the node is ready and eligible." } };
+        let help = html! { p { "Apps start here while the node is ready and eligible." } };
         empty(Icon::JOBS, "Nothing runs on this node", &help)
     } else {
         allocations::table(cx, &shown, Within::Node)
@@ -109,16 +109,29 @@ pub(super) async fn overview(cx: &Context) -> Result<Page> {
         (actions::drain_notice(cx, &node, &allocs))
         (resources(&node, recent.node(&node.id), host.as_ref(), &allocs))
         (usage)
-        #allocations { (card_with("Allocations", &switch, &table)) }
+        (apps(&allocs))
+        details #allocations.settings-more open[shows_all] { summary { "Advanced" } (card_with("Allocations", &switch, &table)) }
         .columns { (details(&node, host.as_ref())) (events(cx, &node)) }
     }))
+}
+
+fn apps(allocs: &[Allocation]) -> Markup {
+    let running = allocs.iter().filter(|it| !it.has_exited());
+    let apps: BTreeSet<_> = running.map(|it| (&it.job_id, &it.namespace)).collect();
+    let links = html! {
+        p.inline {
+            @for (id, namespace) in &apps { a.tag href=(link::job(namespace, id)) { (format::truncate(id, 40)) } }
+            @if apps.is_empty() { "None" }
+        }
+    };
+    card("Apps", &links)
 }
 
 fn problems(cx: &Context, node: &Node) -> Markup {
     let since = format::ago(node.status_updated_at.saturating_mul(NANOS_PER_SEC), cx.now);
     let offline = html! {
         p {
-            "It missed its heartbeats " (since) ". Its jobs start on other nodes, unless their data is on this one. "
+            "It missed its heartbeats " (since) ". Its apps start on other nodes, unless their data is on this one. "
             "Check that the host is on and reaches the servers, then read the agent's log there:"
         }
         (command("journalctl -u stead -n 50"))
@@ -128,7 +141,7 @@ fn problems(cx: &Context, node: &Node) -> Markup {
         @if matches!(node.status(), NodeStatus::Down | NodeStatus::Disconnected) {
             (notice(Tone::of(&node.status), "The servers have lost contact with this node", &offline))
         } @else if !firewall.is_empty() {
-            (notice(Tone::Warning, "A firewall on this host affects tasks", &html! {
+            (notice(Tone::Warning, "A firewall on this host affects apps", &html! {
                 p {
                     (prose(&format::capitalize(firewall))) ". "
                     a href=(link::with_query("/ui/doctor", &[("node", &node.id)])) { "Doctor shows the fix." }
@@ -183,7 +196,7 @@ fn resource(name: &str, reserved: &(f64, String), used: Option<&(f64, String)>) 
     let bar = |label: &str, (ratio, text): &(f64, String)| {
         html! { .node-bar { span { (label) } span { (text) } (meter(&format!("{name}: {label}"), *ratio)) } }
     };
-    let bars = html! { (bar("Reserved by jobs", reserved)) @if let Some(used) = used { (bar("In use", used)) } };
+    let bars = html! { (bar("Reserved by apps", reserved)) @if let Some(used) = used { (bar("In use", used)) } };
     stat(&format!("{name} reserved"), &format::percent(reserved.0), &bars)
 }
 

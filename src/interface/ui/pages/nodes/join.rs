@@ -132,7 +132,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         @if listener.is_open { (token_button(cx, "client").await) }
     };
     let wait =
-        html! { p.muted { "It appears in the list within seconds, and takes jobs at once." } };
+        html! { p.muted { "It appears in the list within seconds, and takes apps at once." } };
     let steps = html! {
         ol.steps {
             (listener.step(current))
@@ -190,7 +190,7 @@ pub(super) async fn create_token(cx: &Context) -> Result<Outcome> {
         p.muted {
             small {
                 "Anyone with this token can join until " (format::clock(format::nanos(&token.expires))) "."
-                @if is_server { " Protect it: a server receives all of the cluster's keys. Omit " code { "-client" } " for a server that should run no jobs." }
+                @if is_server { " Protect it: a server receives all of the cluster's keys. Omit " code { "-client" } " for a server that should run no apps." }
             }
         }
     }))

@@ -27,9 +27,9 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     });
     let add = link_button(Icon::PLUS, "Add a node", "/ui/nodes/add");
     let page = Page::new(Section::NODES, "Nodes")
-        .subtitle(html! { span { "The hosts that run your jobs" } });
+        .subtitle(html! { span { "The hosts that run your apps" } });
     if nodes.is_empty() {
-        let help = html! { p { "Jobs wait until an agent with the client role joins." } .buttons { (add) } };
+        let help = html! { p { "Apps wait until an agent with the client role joins." } .buttons { (add) } };
         return Ok(page.body(empty(Icon::NODES, "No nodes yet", &help)));
     }
     let call = v1::allocs().namespace("*").with("resources", "true").with("task_states", "false");
@@ -56,7 +56,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     };
     let head = html! {
         th { "Node" } th { "Status" }
-        th.optional { "CPU" } th { "Memory" } th.optional { "Disk" } th.number.optional { "Allocations" }
+        th.optional { "CPU" } th { "Memory" } th.optional { "Disk" } th.number.optional { "Services" }
     };
     let rows = html! { @for node in shown { (row(node, recent.node(&node.id), reserved(node))) } };
     Ok(page.actions(add).body(html! {
@@ -101,7 +101,7 @@ fn totals(nodes: &[NodeStub], allocs: Option<&[Allocation]>) -> Markup {
             (stat("Ready", &format!("{} of {}", ready.len(), nodes.len()), &html! { (nodes_detail) }))
             @if let Some(allocs) = allocs {
                 @let (reserved, count) = Capacity::reserved_by(allocs);
-                (stat("Allocations", &count.to_string(), &html! { "Running or starting" }))
+                (stat("Services", &count.to_string(), &html! { "Running or starting" }))
                 (reservation("CPU reserved", reserved.cpu_mhz, cpu, megahertz))
                 (reservation("Memory reserved", reserved.memory_mib, memory, format::mebibytes))
             }

@@ -139,7 +139,7 @@ pub(super) fn scheduled(cx: &Context, jobs: &[Assessed]) -> Markup {
                 td.optional.muted {
                     @match &job.periodic {
                         _ if job.parameterized => { "On demand" }
-                        Some(periodic) => { (schedule::describe(periodic)) }
+                        Some(periodic) => { (schedule::describe(periodic, cx.now)) }
                         None => { "Once" }
                     }
                 }

@@ -11,12 +11,13 @@ use stead_model::acl::Permission;
 use stead_view::IngressStatus;
 use stead_view::account::{MAX_NAME_CHARS, User, UserLink};
 
+use super::access::sso;
 use super::login::password::sentence;
 use crate::context::Context;
 use crate::error::Result;
 use crate::html::{
-    Action, Icon, Page, Section, Tone, badge, command, dialog, empty, field, format, notice,
-    open_dialog, paginate, table,
+    Action, Icon, Page, Section, Tone, badge, command, dialog, empty, field, format, link_button,
+    notice, open_dialog, paginate, table,
 };
 use crate::response::Outcome;
 use crate::route::{Route, action, page};
@@ -66,6 +67,7 @@ async fn list(cx: &Context) -> Result<Page> {
     };
     let name = html! { input name="name" maxlength=(MAX_NAME_CHARS) autocomplete="off" autocapitalize="none"; };
     let fields = html! { (roles("viewer")) (field("Name", &name, "Optional. Without one, the person chooses.")) };
+    let logins = sso::logins(cx).await?;
     let body = html! {
         div id=(LINK) data-keep role="status" {}
         @if users.is_empty() {
@@ -75,6 +77,7 @@ async fn list(cx: &Context) -> Result<Page> {
         } @else {
             (table("People", &head, &rows)) (pager)
         }
+        (logins)
         (dialog("invite", "Invite a person", &fields, &Action::new("Create link", "/ui/people/invite").target(LINK)))
         @for user in shown {
             (dialog(&format!("role-{}", user.id), &format!("Change the role of {}", name_of(user)), &roles(&user.role),
@@ -84,7 +87,8 @@ async fn list(cx: &Context) -> Result<Page> {
     let page = page.subtitle(
         html! { "Each person logs in with a password, here and to apps that need a login." },
     );
-    Ok(page.actions(open_dialog("invite", Icon::PLUS, "Invite", true)).body(body))
+    let actions = html! { (link_button(Icon::KEY, "Single sign-on", sso::URL)) (open_dialog("invite", Icon::PLUS, "Invite", true)) };
+    Ok(page.actions(actions).body(body))
 }
 
 fn name_of(user: &User) -> &str {
@@ -96,7 +100,7 @@ fn key_of(user: &User) -> &str {
     if user.name.is_empty() { &user.id } else { &user.name }
 }
 
-fn roles(current: &str) -> Markup {
+pub(super) fn roles(current: &str) -> Markup {
     html! {
         fieldset {
             legend { "Role" }

@@ -186,7 +186,7 @@ async fn growth(cx: &Context, quorum: Quorum) -> Markup {
         .allowed(cx.api.may(v1::resize().with("count", "3")).await);
     let promote = html! {
         p.muted { "stead checks their versions, clocks and logs, then promotes both in one step. The cluster never rests at two voters." }
-        @if current == 3 { .buttons { (promote) span.muted { "or run " code { "sudo stead operator grow -to 3" } } } }
+        @if current == 3 { .buttons { (promote) } }
     };
     let steps = html! {
         ol.steps {

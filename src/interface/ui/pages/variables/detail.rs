@@ -37,8 +37,8 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         return Ok(page.body(empty(Icon::KEY, "This variable does not exist", &help)));
     };
     if let Some(project) = managed::project(cx, &variable).await? {
-        let title = format!("This variable belongs to the project “{}”", project.summary.name);
-        let text = html! { p { "Change its values in " a href=(managed::url(&project)) { "the project's environment" } "." } };
+        let title = format!("This variable belongs to the app “{}”", project.summary.name);
+        let text = html! { p { "Change its values in " a href=(managed::url(&project)) { "the app's environment" } "." } };
         return Ok(page.body(html! { (notice(Tone::Neutral, &title, &text)) (items(&variable)) }));
     }
     let readers = readers::card(cx, namespace, path).await?;
@@ -111,7 +111,7 @@ fn items(variable: &Variable) -> Markup {
     let Some(items) = &variable.items else {
         return card(
             "Items",
-            &html! { p.muted { "Your token may list this variable, but not read it." } },
+            &html! { p.muted { "You may list this variable, but not read it." } },
         );
     };
     let source = source(variable);

@@ -45,7 +45,7 @@ pub(super) async fn new(cx: &Context) -> Result<Page> {
     let namespaces = writable_namespaces(cx).await?;
     if namespaces.is_empty() {
         let error = UiError::new(StatusCode::FORBIDDEN, "Permission denied");
-        return Err(error.hint("The token's policies allow no writes to variables."));
+        return Err(error.hint("Changing variables needs the Operator role."));
     }
     let selected = Some(cx.query.get("namespace")).filter(|it| !it.is_empty()).unwrap_or("default");
     let path = html! {

@@ -44,8 +44,8 @@ pub(super) async fn save(
 ) -> Result<Outcome> {
     let name = &view.summary.name;
     if view.summary.is_stopped {
-        let message = format!("Nothing was saved, because that would start the project “{name}”.");
-        return Err(UiError::invalid(message).hint("Use the project's Environment tab."));
+        let message = format!("Nothing was saved, because that would start the app “{name}”.");
+        return Err(UiError::invalid(message).hint("Use the app's Environment tab."));
     }
     let call = calls::project(name).namespace(&view.summary.namespace).with("reveal", "true");
     let current = cx.api.call(call).await?;
@@ -60,15 +60,14 @@ pub(super) async fn save(
         let Some(value) = new.get(key).filter(|_| is_value) else {
             let key = format::truncate(key, 80);
             let message =
-                format!("Nothing was saved, because the project “{name}” decides on “{key}”.");
+                format!("Nothing was saved, because the app “{name}” decides on “{key}”.");
             return Err(UiError::invalid(message)
-                .hint("Change it on the project's Environment or Compose tab."));
+                .hint("Change it on the app's Environment or Compose tab."));
         };
         edit.set_values.0.insert(key.clone(), value.clone());
     }
     cx.api.call(calls::edit_project(name).namespace(&view.summary.namespace).body(&edit)).await?;
-    let message = format!(
-        "Saved in the project “{name}”. Running services that use a changed value restart."
-    );
+    let message =
+        format!("Saved in the app “{name}”. Running services that use a changed value restart.");
     Ok(Outcome::done(message).then_go(url(view)))
 }

@@ -48,7 +48,7 @@ async fn list(cx: &Context) -> Result<Page> {
     if variables.is_empty() {
         if !cx.allows(Permission::SomeVariable) {
             let error = UiError::new(StatusCode::FORBIDDEN, "Permission denied");
-            return Err(error.hint("The token's policies have no rule for variables."));
+            return Err(error.hint("Variables need the Operator role."));
         }
         let help = html! {
             p { "Keep secrets out of job files. A job can read the variable " code { "nomad/jobs/<job>" } " without any further setup." }

@@ -111,11 +111,8 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         th { "Volume" } th { "Status" } th.optional { "Used by" } th.optional { "Node" } th.number { "Size" }
     };
     let body = html! { @for it in shown { (row(it, &nodes, mounts.get(it.node_id.as_str()).map(Vec::as_slice))) } };
-    let title = if cx.acl == Acl::Everything {
-        "No volumes yet"
-    } else {
-        "No volumes that your token can see"
-    };
+    let title =
+        if cx.acl == Acl::Everything { "No volumes yet" } else { "No volumes that you can see" };
     let help = html! {
         p { "A container's files are deleted with it. A volume keeps data across restarts and updates. "
             "A named volume is created when a job first mounts it." }
@@ -123,7 +120,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let create = create::button(cx, &nodes).await?;
     let has_trash = cx.api.may(v1::trash()).await;
     Ok(Page::new(Section::VOLUMES, "Volumes")
-        .subtitle(html! { span { "Storage that outlives your jobs" } })
+        .subtitle(html! { span { "Storage that outlives your apps" } })
         .actions(html! { @if has_trash { (link_button(Icon::TRASH, "Trash", trash::URL)) } (create) })
         .body(html! {
             @if is_empty { (empty(Icon::VOLUMES, title, &help)) } @else {

@@ -10,11 +10,12 @@ use stead_view::{TrashEntry, TrashList};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Action, Icon, Page, Section, Tone, empty, format, notice, paginate, table};
+use crate::pages::backups::paragraphs;
 use crate::pages::cluster;
 use crate::response::Outcome;
 use crate::{api, link};
 
-pub(super) const URL: &str = "/ui/volumes/trash";
+pub(super) const URL: &str = Section::TRASH.url;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 const NANOS_PER_SEC: i64 = 1_000_000_000;
 
@@ -24,12 +25,13 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let TrashList { mut entries, errors } = api::decode(response)?;
     entries.reverse();
     let is_allowed = cx.api.may(v1::empty_trash()).await;
+    let may_undelete = cx.api.may(v1::restore_trash()).await;
     let (shown, pager) = paginate(cx, &entries);
     let head = html! {
         th { "Data" } th.optional { "Node" } th.optional.number { "Size" } th.optional { "Expires" }
         th.end { span.visually-hidden { "Actions" } }
     };
-    let rows = html! { @for entry in shown { (row(entry, is_allowed, cx.now)) } };
+    let rows = html! { @for entry in shown { (row(entry, is_allowed, may_undelete, cx.now)) } };
     let delete_all = Action::new("Empty the trash", format!("{URL}/empty"))
         .icon(Icon::TRASH)
         .field("all", true)
@@ -37,7 +39,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         .allowed(is_allowed);
     let help = html! { p { "Deleted volumes appear here, and so does the data that a restore, an update or a move replaces." } };
     let progress = progress(cx).await.or(confirmation(cx).await);
-    Ok(Page::new(Section::VOLUMES, "Trash")
+    Ok(Page::new(Section::TRASH, "Trash")
         .subtitle(html! { span { "Replaced and deleted data stays for " (RETENTION_DAYS) " days, unless its disk runs short" } })
         .actions(html! { @if !entries.is_empty() { (delete_all) } })
         .refresh(REFRESH_INTERVAL)
@@ -68,8 +70,8 @@ async fn confirmation(cx: &Context) -> Option<Markup> {
     let restore = Action::new("Put back for all", format!("{URL}/restore"))
         .field("id", id)
         .field("confirmed", true);
-    let body = html! { @for warning in &warnings { p { (warning) } } .buttons { (restore) } };
-    Some(notice(Tone::Warning, "Several jobs use this data", &body))
+    let body = html! { (paragraphs(&warnings)) .buttons { (restore) } };
+    Some(notice(Tone::Warning, "Several apps use this data", &body))
 }
 
 /// Describes the operation that the page has started.
@@ -84,14 +86,10 @@ async fn progress(cx: &Context) -> Option<Markup> {
         (Tone::Bad, "The data was not put back", &operation.error)
     };
     let lines = [text, &operation.hint].into_iter().chain(&operation.warnings);
-    Some(notice(
-        tone,
-        title,
-        &html! { @for line in lines.filter(|it| !it.is_empty()) { p { (format::capitalize(line)) } } },
-    ))
+    Some(notice(tone, title, &paragraphs(&lines.collect::<Vec<_>>())))
 }
 
-fn row(entry: &TrashEntry, is_allowed: bool, now: i64) -> Markup {
+fn row(entry: &TrashEntry, is_allowed: bool, may_undelete: bool, now: i64) -> Markup {
     let name = cluster::name(&entry.name);
     let action = |label: &str, verb: &str| {
         Action::new(label, format!("{URL}/{verb}"))
@@ -99,9 +97,10 @@ fn row(entry: &TrashEntry, is_allowed: bool, now: i64) -> Markup {
             .small()
             .allowed(is_allowed)
     };
+    let is_deleted = entry.cause == "deletion";
     let restore = action("Put back", "restore").confirm(
         format!("Put back {name}?"),
-        "The jobs that use it restart, and its current data goes to the trash.",
+        if is_deleted { "An app that uses the volume restarts, and its current data goes to the trash. If you deleted the app, add it again afterwards with the same name." } else { "The apps that use it restart, and its current data goes to the trash." },
     );
     let delete = action("Delete", "empty")
         .destructive(format!("Delete this copy of {name}?"), "This cannot be undone.");
@@ -114,7 +113,7 @@ fn row(entry: &TrashEntry, is_allowed: bool, now: i64) -> Markup {
             td.optional.cluster-name { (cluster::name(&entry.node_name)) }
             td.optional.number { (format::bytes(entry.size_bytes)) }
             td.optional { (format::time(entry.expires.saturating_mul(NANOS_PER_SEC))) }
-            td.end { .buttons { (restore) (delete) } }
+            td.end { .buttons { (restore.allowed(is_allowed || (may_undelete && is_deleted))) (delete) } }
         }
     }
 }
