@@ -110,9 +110,10 @@ test("a job is backed up, restored and updated, and a failure is reported", asyn
   await expect(stead(["backup", "run"])).rejects.toThrow(/Backup \S+ failed/);
   await open(page, "/ui/");
   await expect(page.locator("#verdict")).toContainText("The last backup failed");
-  await expect(page.locator("#verdict")).toContainText(/\d alerts? (is|are) active/);
+  await expect(page.locator("#verdict")).not.toContainText("stead backup status");
   await page.screenshot({ path: info.outputPath("overview.png") });
-  await page.getByRole("link", { name: "Open alerts" }).click();
+  await expect(page.locator("#verdict [id^=problem-backup-failed]")).toHaveCount(0);
+  await open(page, "/ui/alerts");
   await expect(table("Active alerts")).toContainText(/backup/i);
   const received = webhook.bodies.length;
   await button("Send a test").click();

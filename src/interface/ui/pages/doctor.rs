@@ -8,6 +8,7 @@ use stead_api_client::v1;
 use stead_view::Finding;
 use stead_view::status::FindingState;
 
+use super::alerts::place;
 use super::cluster;
 use crate::context::Context;
 use crate::error::{Result, UiError};
@@ -25,7 +26,7 @@ const MAX_TEXT_CHARS: usize = 4_000;
 async fn doctor(cx: &Context) -> Result<Page> {
     if !cx.api.may(v1::doctor()).await {
         let error = UiError::new(StatusCode::FORBIDDEN, "Permission denied");
-        return Err(error.hint("The host checks need a management token."));
+        return Err(error.hint("The host checks need the role Admin."));
     }
     // The checks are most useful when the cluster has no leader, so neither read may fail the page.
     let nodes = cx.api.call(v1::nodes().with("stale", "true")).await.unwrap_or_default();
@@ -51,7 +52,7 @@ async fn doctor(cx: &Context) -> Result<Page> {
         .subtitle(html! { span { "Kernel, disk, network, firewall, configuration and backups of " (cluster::name(name)) } })
         .actions(html! {
             @if options.len() > 1 { form data-filter { (cluster::node_select(&options, id)) } }
-            (link_button(Icon::JOBS, "Reach of apps", "/ui/reach"))
+            (link_button(Icon::JOBS, "What apps can access", "/ui/reach"))
             button.button type="button" data-reload="findings" { (Icon::RESTART) "Run again" }
         })
         .body(cluster::lazy("findings", &url, &placeholder)))
@@ -97,6 +98,7 @@ fn label(check: &str) -> String {
         "internet" => "Public ports",
         "names" => "DNS",
         "overlayfs" => "Overlay file system",
+        "task data" => "App data",
         "space" => "Free space",
         other => other,
     };
@@ -127,7 +129,7 @@ fn report(findings: &[Finding], now: i64) -> Markup {
                 li {
                     span.good.toned { (Icon::CHECK) }
                     span { (label(&finding.check)) }
-                    span.muted { (prose(&format::capitalize(&finding.found))) }
+                    span.muted { (prose(&format::capitalize(&place::without_commands(&finding.found)))) }
                 }
             }
         }
@@ -145,7 +147,10 @@ fn report(findings: &[Finding], now: i64) -> Markup {
                     div {
                         h3 { (label(&finding.check)) }
                         p.prewrap { (prose(&format::capitalize(&finding.found))) }
-                        p.doctor-fix { strong { "Fix: " } (prose(&finding.fix)) }
+                        p.doctor-fix {
+                            strong { "Fix: " } (prose(&place::without_commands(&finding.fix)))
+                            @if let Some(page) = place::of_advice(&finding.fix) { " " (place::button(&page)) }
+                        }
                     }
                 }
             }

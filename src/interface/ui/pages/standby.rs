@@ -5,13 +5,11 @@ use stead_api_client::v1;
 use stead_model::acl::Permission;
 use stead_view::{Failover, FailoverRequest, Move, Standby};
 
-use super::backups::sentence;
-use super::cluster;
-use super::jobs::problem::Problem;
+use super::jobs::problem::{Problem, Remedy};
 use super::jobs::target;
 use crate::context::Context;
 use crate::error::Result;
-use crate::html::{Action, Tone, badge, facts, format, notice};
+use crate::html::{Action, Icon, Tone, badge, facts, format, notice};
 use crate::link;
 use crate::response::Outcome;
 use crate::route::{Route, action};
@@ -154,6 +152,7 @@ pub(super) async fn failures(cx: &Context) -> Vec<(String, Markup, Problem)> {
         let subject = html! { "The standby copy of " a href=(url) { (cluster::name(&copy.job)) } };
         let text = format::capitalize(&copy.summary());
         let problem = Problem::new(tone(copy), "Standby", "needs attention", text);
+        let problem = problem.remedy(Remedy::link(Icon::JOBS, "Open", url));
         (format!("problem-standby-{}", copy.id), subject, problem)
     };
     copies.iter().filter(|copy| copy.has_problem()).map(problem).collect()

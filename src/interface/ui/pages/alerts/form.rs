@@ -28,11 +28,11 @@ const FORMATS: [(&str, &str); 4] = [
     ("Discord", r#"{"content": "**{{.Title}}**\n{{.Text}}", "allowed_mentions": {"parse": []}}"#),
     (
         "Slack",
-        r#"{"text": "{{.Title}}", "mrkdwn": false, "blocks": [{"type": "section", "text": {"type": "plain_text", "text": "{{.Title}}\n{{.Text}}"}}]}"#,
+        r#"{"text": "{{.Title}}", "mrkdwn": false, "blocks": [{"type": "section", "text": {"type": "plain_text", "text": "{{.Title}}\n{{.Text}}"}}{{with index . "Link"}}, {"type": "section", "text": {"type": "mrkdwn", "text": "<{{.}}|Open in stead>"}}{{end}}]}"#,
     ),
     (
         "Gotify",
-        r#"{"title": "{{.Title}}", "message": "{{.Text}}", "priority": {{if eq .Severity "info"}}2{{else}}8{{end}}}"#,
+        r#"{"title": "{{.Title}}", "message": "{{.Text}}", "priority": {{if eq .Severity "info"}}2{{else}}8{{end}}{{with index . "Link"}}, "extras": {"client::notification": {"click": {"url": "{{.}}"}}}{{end}}}"#,
     ),
 ];
 
@@ -49,7 +49,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let options = html! {
         @if kind == "webhook" {
             (lines("Headers", "headers", "", "One “Name: value” in each line."))
-            (lines("Own body", "template", "", "A Go template with {{.Title}} and {{.Text}}. It replaces the format."))
+            (lines("Own body", "template", "", "A Go template with {{.Title}}, {{.Text}} and {{.Link}}. It replaces the format."))
         }
         @if kind != HEARTBEAT {
             (optional("Name", "name", &name.unwrap_or_default(), ""))

@@ -1,6 +1,7 @@
 //! Active and recent alerts, and the channels that deliver them.
 
 mod form;
+pub(super) mod place;
 
 use std::time::Duration;
 
@@ -13,16 +14,20 @@ use stead_view::{AlertChannel, AlertEntry, AlertHeartbeat, AlertStatus};
 use super::cluster;
 use super::jobs::placement::prose;
 use super::jobs::problem::{Problem, Remedy};
+use super::project::wording;
 use crate::context::Context;
 use crate::error::{Result, UiError};
+use crate::html::layout::digest;
 use crate::html::{
     Action, Icon, Page, Section, Tone, badge, card, empty, format, link_button, notice, table,
 };
 use crate::response::Outcome;
-use crate::route::{Route, action, page};
+use crate::route::{Route, action, page, redirect};
 
 pub(super) const ROUTES: &[Route] = &[
     page!("alerts", show),
+    redirect!("alerts/open", |cx| place::of_alert(cx.query.get("event"), cx.query.get("subject"))
+        .1),
     action!("alerts/test", send_test),
     page!("alerts/new", form::page),
     action!("alerts/new", form::save),
@@ -32,8 +37,6 @@ pub(super) const ROUTES: &[Route] = &[
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 const MAX_ENTRIES: usize = 100;
 const MAX_DETAIL_LINES: usize = 8;
-/// Number of active alerts that the overview names.
-const MAX_OVERVIEW_TITLES: usize = 3;
 const NANOS_PER_SEC: i64 = 1_000_000_000;
 
 async fn show(cx: &Context) -> Result<Page> {
@@ -81,20 +84,23 @@ async fn send_test(cx: &Context) -> Result<Outcome> {
     Ok(Outcome::done(format!("Sent a test to {}", names.join(", "))))
 }
 
-/// Returns the element ID, subject and problem of the active alerts together, and of each channel
-/// that fails, for the overview.
-pub(super) async fn failures(cx: &Context) -> Vec<(String, Markup, Problem)> {
+/// Returns the element ID, subject and problem of each channel that fails, and of each active alert
+/// that the overview does not show yet.
+pub(super) async fn failures(
+    cx: &Context,
+    is_shown: impl Fn(&AlertEntry) -> bool,
+) -> Vec<(String, Markup, Problem)> {
     let status = cluster::from_node(cx, v1::alerts()).await.unwrap_or_default();
     let url = Section::ALERTS.url;
     let open = || Remedy::link(Icon::BELL, "Open alerts", url);
     let mut found = Vec::new();
-    if let Some(worst) = status.active.iter().map(tone).max() {
-        let titles = status.active.iter().take(MAX_OVERVIEW_TITLES).map(|it| it.title.as_str());
-        let predicate = if status.active.len() == 1 { "is active" } else { "are active" };
-        let text = titles.collect::<Vec<_>>().join("\n");
-        let problem = Problem::new(worst.max(Tone::Warning), "Active", predicate, text);
-        let subject = html! { a href=(url) { (format::count(status.active.len(), "alert")) } };
-        found.push(("problem-alerts".to_owned(), subject, problem.remedy(open())));
+    for entry in status.active.iter().filter(|it| !is_shown(it)) {
+        let (label, page) = place::of_alert(&entry.event, &entry.subject);
+        let problem =
+            Problem::new(tone(entry).max(Tone::Warning), "Active", "", detail(entry).join("\n"));
+        let problem = problem.at(nanos(entry.since)).remedy(Remedy::link(Icon::BELL, label, page));
+        let id = format!("problem-{}-{}", entry.event, digest(&entry.subject));
+        found.push((id, prose(&entry.title), problem));
     }
     for channel in status.channels.iter().filter(|channel| !channel.error.is_empty()) {
         let text = format::capitalize(&channel.error);
@@ -104,6 +110,13 @@ pub(super) async fn failures(cx: &Context) -> Vec<(String, Markup, Problem)> {
         found.push((format!("problem-channel-{}", channel.name), subject, problem));
     }
     found
+}
+
+/// Returns the lines of an alert, without the command and the link that its button replaces.
+fn detail(entry: &AlertEntry) -> Vec<String> {
+    let is_text = |it: &&str| !it.starts_with("Run `stead ") && !it.starts_with("https://");
+    let lines = entry.detail.lines().filter(is_text).take(MAX_DETAIL_LINES);
+    lines.map(wording::without_digests).collect()
 }
 
 fn nanos(seconds: i64) -> i64 {
@@ -128,7 +141,8 @@ fn entries(label: &str, entries: &[AlertEntry], have_ended: bool, now: i64) -> M
                 td.cluster-name {
                     strong { (prose(&entry.title)) }
                     @if entry.count > 1 { " " span.tag { (entry.count) " times" } }
-                    @for line in entry.detail.lines().take(MAX_DETAIL_LINES) { small { (prose(line)) } }
+                    @for line in detail(entry) { small { (prose(&line)) } }
+                    @if entry.resolved_at == 0 { div { (place::button(&place::of_alert(&entry.event, &entry.subject))) } }
                 }
                 td {
                     @if entry.resolved_at > 0 { (badge(Tone::Good, "Resolved")) }

@@ -70,7 +70,7 @@ impl Cluster {
                 Tone::Bad,
                 "No nodes",
                 "has no node",
-                "Jobs run on agents that are clients.",
+                "Apps run on agents that are clients.",
             );
             let problem = problem.remedy(Remedy::link(Icon::NODES, "Add a node", "/ui/nodes/add"));
             findings.push(("problem-nodes".to_owned(), html! { "The cluster" }, problem));
@@ -86,6 +86,23 @@ impl Cluster {
             }
         }
         findings
+    }
+
+    /// Whether [`Self::problems`] has the problem of the alert with this subject.
+    pub(super) fn reports(&self, subject: &str) -> bool {
+        let nodes = self.nodes.as_deref().unwrap_or_default();
+        if let Some(name) = subject.strip_prefix("node ") {
+            let is_lost =
+                |it: &NodeStub| matches!(it.status(), NodeStatus::Down | NodeStatus::Disconnected);
+            let mut servers = self.servers.iter().flat_map(|it| &it.servers);
+            return nodes.iter().any(|it| it.name == name && is_lost(it))
+                || servers.any(|it| {
+                    !it.healthy && format!("{}.", it.name).starts_with(&format!("{name}."))
+                });
+        }
+        let full = self.usage.iter().filter(|(_, usage)| is_full(&usage.disk));
+        full.filter_map(|(at, _)| nodes.get(*at))
+            .any(|it| subject.starts_with(&format!("disk {}:", it.name)))
     }
 
     /// Returns the total CPU, memory and disk usage, and the state of the nodes.
@@ -244,15 +261,15 @@ fn of_status(node: &NodeStub) -> Option<Problem> {
             Tone::Warning,
             "Disconnected",
             "is disconnected",
-            "Its allocations may still run. Check the host's network and its agent.",
+            "Its apps may still run. Check the host's network and its agent.",
         ),
         _ if node.drain => {
-            (Tone::Warning, "Draining", "is draining", "Its allocations are moving to other nodes.")
+            (Tone::Warning, "Draining", "is draining", "Its apps are moving to other nodes.")
         }
         _ if node.scheduling_eligibility() == Eligibility::Ineligible => (
             Tone::Warning,
             "Ineligible",
-            "accepts no new allocations",
+            "accepts no new apps",
             "It is ineligible, as it is after a drain. Make it eligible when its maintenance is over.",
         ),
         _ => return None,
@@ -283,8 +300,9 @@ fn of_usage(usage: &Trends) -> Vec<Problem> {
         ))
     });
     let memory = pressure(&usage.memory, MEMORY_THRESHOLDS).map(|(tone, text)| {
-        let text =
-            format!("{text} When none is left, the kernel kills a task. Stop a job or add memory.");
+        let text = format!(
+            "{text} When none is left, the kernel kills a service. Stop an app or add memory."
+        );
         Problem::new(tone, "Memory", "is running out of memory", text)
     });
     disk.into_iter().chain(memory).collect()

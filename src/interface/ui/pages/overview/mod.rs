@@ -7,8 +7,10 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use maud::{Markup, html};
+use stead_view::{AlertEntry, IngressRoute, IngressStatus};
 
 use self::cluster::Cluster;
+use super::alerts::place;
 use super::jobs::problem::{self, Problem};
 use super::jobs::report::{self, Assessed};
 use super::project::add;
@@ -39,14 +41,7 @@ async fn overview(cx: &Context) -> Result<Page> {
     let all = jobs.as_deref().unwrap_or_default();
     let cluster = Cluster::read(cx, all).await?;
     let routes = super::ingress::routes(cx, "*", "").await;
-    let mut of_cluster = cluster.problems();
-    of_cluster.extend(super::ingress::failures(&routes));
-    let (backups, copies, alerts) = tokio::join!(
-        super::backups::failures(cx),
-        super::standby::failures(cx),
-        super::alerts::failures(cx)
-    );
-    of_cluster.extend(backups.into_iter().chain(copies).chain(alerts));
+    let of_cluster = problems(cx, &cluster, &routes, all).await;
     let mut items: Vec<Item<'_>> = Vec::new();
     for (id, subject, problem) in &of_cluster {
         items.push(Item { id: id.clone(), subject: subject.clone(), problem });
@@ -75,13 +70,42 @@ async fn overview(cx: &Context) -> Result<Page> {
         (checklist)
         (cluster.figures())
         @if jobs.is_none() {
-            (empty(Icon::LOCK, "Your token cannot read jobs", &html! {
-                p { "A policy with the capability " code { "read-job" } " shows the jobs and their health here." }
+            (empty(Icon::LOCK, "You may not see the apps", &html! {
+                p { "Ask an Admin for the role Viewer." }
             }))
         }
         (cards)
         (apps::scheduled(cx, all))
     }))
+}
+
+/// Returns the problems that belong to no single job, and the alerts that repeat no problem.
+async fn problems(
+    cx: &Context,
+    cluster: &Cluster,
+    routes: &IngressStatus,
+    jobs: &[Assessed],
+) -> Vec<(String, Markup, Problem)> {
+    let (backups, copies) =
+        tokio::join!(super::backups::failures(cx), super::standby::failures(cx));
+    let (has_backups, has_copies) = (!backups.is_empty(), !copies.is_empty());
+    let is_shown = |alert: &AlertEntry| match alert.subject.split_once(' ').unwrap_or_default() {
+        ("job", _) => jobs.iter().filter(|one| !one.health.problems.is_empty()).any(|one| {
+            place::job(&alert.subject) == Some((one.job.namespace.as_str(), one.job.id.as_str()))
+        }),
+        ("certificate", name) => {
+            let mut failed = routes.routes.iter().filter(|it| it.status == IngressRoute::FAILED);
+            failed.any(|route| route.rule.split('`').any(|host| host == name))
+        }
+        ("standby", _) => has_copies,
+        _ if alert.subject.starts_with("backup") => has_backups,
+        _ => cluster.reports(&alert.subject),
+    };
+    let alerts = super::alerts::failures(cx, is_shown).await;
+    [cluster.problems(), super::ingress::failures(routes), backups, copies, alerts]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 async fn verdict(cx: &Context, items: Vec<Item<'_>>, jobs: &[Assessed]) -> Markup {
@@ -91,14 +115,15 @@ async fn verdict(cx: &Context, items: Vec<Item<'_>>, jobs: &[Assessed]) -> Marku
     let (fine, idle) = (count(&[Tone::Good, Tone::Info]), count(&[Tone::Neutral]));
     let changing =
         jobs.iter().filter(|one| matches!(one.health.label, "Deploying" | "Starting")).count();
+    let sleeping = jobs.iter().filter(|one| one.health.label == "Sleeping").count();
     let title = match total {
-        0 if fine == 0 => "Nothing is running".to_owned(),
-        0 if changing > 0 => "No problems".to_owned(),
+        0 if fine + sleeping == 0 => "Nothing is running".to_owned(),
+        0 if changing + sleeping > 0 => "No problems".to_owned(),
         0 => "Everything is running".to_owned(),
         1 => "1 thing needs your attention".to_owned(),
         _ => format!("{total} things need your attention"),
     };
-    let tone = if total == 0 && fine == 0 { Tone::Neutral } else { tone };
+    let tone = if total == 0 && fine + sleeping == 0 { Tone::Neutral } else { tone };
     let mut rows = Vec::new();
     for item in items.into_iter().take(MAX_PROBLEMS) {
         rows.push(problem::row(cx, item.id, item.subject, item.problem));
@@ -111,9 +136,10 @@ async fn verdict(cx: &Context, items: Vec<Item<'_>>, jobs: &[Assessed]) -> Marku
                 div {
                     h2 { (title) }
                     p.subtitle {
-                        @if fine > changing { span { (format::count(fine - changing, "job")) " healthy" } }
-                        @if changing > 0 { span { (format::count(changing, "job")) " starting" } }
-                        @if idle > 0 { span { (idle) " stopped or finished" } }
+                        @if fine > changing { span { (format::count(fine - changing, "app")) " healthy" } }
+                        @if changing > 0 { span { (format::count(changing, "app")) " starting" } }
+                        @if sleeping > 0 { span { (format::count(sleeping, "app")) " sleeping" } }
+                        @if idle > sleeping { span { (idle - sleeping) " stopped or finished" } }
                     }
                 }
             }
@@ -121,7 +147,7 @@ async fn verdict(cx: &Context, items: Vec<Item<'_>>, jobs: &[Assessed]) -> Marku
                 ul.rows {
                     @for row in &rows { (row) }
                     @if total > MAX_PROBLEMS {
-                        li { (total - MAX_PROBLEMS) " more. " a href="/ui/jobs?health=problems" { "Show all jobs with problems" } }
+                        li { (total - MAX_PROBLEMS) " more. " a href="/ui/jobs?health=problems" { "Show all apps with problems" } }
                     }
                 }
             }
