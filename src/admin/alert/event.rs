@@ -3,6 +3,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
+use stead_model::Job;
 
 const MAX_SUBJECT_BYTES: usize = 200;
 const MAX_TITLE_BYTES: usize = 200;
@@ -116,7 +117,8 @@ pub struct Alert {
     pub subject: String,
     /// A summary in one line.
     pub title: String,
-    /// The details and the next step, in one or more lines.
+    /// The details and the next step, in one or more lines. A command that the web UI replaces has
+    /// its own line, which starts with ``Run `stead``. Pages and linked messages omit that line.
     pub detail: String,
 }
 
@@ -159,4 +161,25 @@ pub(crate) fn shorten(mut text: String, max_bytes: usize) -> String {
         text.push('…');
     }
     text
+}
+
+/// The nouns with which an alert names a job and its parts.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Terms {
+    pub job: &'static str,
+    pub group: &'static str,
+    pub task: &'static str,
+}
+
+impl Terms {
+    /// Returns `app` and `service` for a project, and otherwise Nomad's terms.
+    pub fn of(job: Option<&Job>) -> Self {
+        if job.is_some_and(stead_model::project::is_project) {
+            Self { job: "app", group: "service", task: "service" }
+        } else {
+            Self { job: "job", group: "group", task: "task" }
+        }
+    }
 }

@@ -23,4 +23,4 @@ pub mod ledger;
 pub mod message;
 pub mod send;
 
-pub use event::{Alert, Event, Severity, job_subject};
+pub use event::{Alert, Event, Severity, Terms, job_subject};

@@ -20,6 +20,7 @@ use crate::ledger::{Entry, Phase};
 /// With the title, this fits the 2,000 characters of a Discord message.
 const MAX_TEXT_BYTES: usize = 1_600;
 const MAX_TITLE_BYTES: usize = 240;
+const MAX_LINK_BYTES: usize = 500;
 const MAX_BODY_BYTES: usize = 256 << 10;
 /// Space for the last line of a shortened text.
 const FOOTER_BYTES: usize = 80;
@@ -36,6 +37,9 @@ pub struct Message {
     /// Name of the sending server.
     pub server: String,
     pub(crate) entries: Vec<Entry>,
+    dropped: u64,
+    /// The URL of the page for the alerts. Empty without a web UI.
+    pub(crate) link: String,
 }
 
 impl Message {
@@ -50,11 +54,31 @@ impl Message {
         };
         Self {
             title: line(&title, MAX_TITLE_BYTES),
-            text: text(&entries, dropped),
+            text: text(&entries, dropped, ""),
             severity: first.map_or(Severity::Warning, severity),
             server: line(server, MAX_TITLE_BYTES),
             entries,
+            dropped,
+            link: String::new(),
         }
+    }
+
+    /// Returns the message with a link to the web UI at `origin`. The text ends with the link, so
+    /// that existing templates send it too. Only a public link replaces the commands, because the
+    /// agent's own address may need a tunnel.
+    pub(crate) fn linked(&self, origin: &str, is_public: bool) -> Self {
+        let (ui, mut entries) = (format!("{origin}/ui/"), self.entries.clone());
+        let is_shared =
+            |first: &&Entry| entries.iter().all(|it| it.alert.subject == first.alert.subject);
+        let link = entries.first().filter(is_shared).map(|first| link(&first.alert, &ui));
+        let link =
+            link.filter(|it| it.len() <= MAX_LINK_BYTES).unwrap_or_else(|| format!("{ui}alerts"));
+        for Entry { alert, .. } in entries.iter_mut().filter(|_| is_public) {
+            let lines =
+                alert.detail.lines().filter(|it| !it.starts_with("Run `stead ") && *it != link);
+            alert.detail = lines.collect::<Vec<_>>().join("\n");
+        }
+        Self { text: text(&entries, self.dropped, &link), entries, link, ..self.clone() }
     }
 
     /// Returns the message of `stead alert test`.
@@ -76,7 +100,7 @@ impl Message {
         }
         // A template that fails for some alerts must not block the channel's queue.
         self.render(template, headers).or_else(|_| {
-            let detail = "The webhook's template failed for them. Run `stead alert status`.";
+            let detail = "The webhook's template failed for them. See the Alerts page.";
             let event = self.entries.first().map_or(Event::Test, |entry| entry.alert.event);
             let alert = Alert::new(event, "alerts", "There are new alerts", detail);
             let plain = Self::new(vec![Entry::new(alert, Phase::Notice, 0)], 0, "stead");
@@ -131,6 +155,7 @@ impl Message {
         json!({
             "Title": escape(&self.title),
             "Text": escape(&self.text),
+            "Link": escape(&self.link),
             "Severity": self.severity.name(),
             "Server": escape(&self.server),
             "Alerts": self.entries.iter().map(alert).collect::<Value>(),
@@ -154,6 +179,13 @@ pub(crate) fn check_template(template: &str, headers: &HeaderMap) -> Result<(), 
 pub fn format_time(seconds: i64) -> String {
     // The first nanosecond stands for "never" in `Timestamp`.
     Timestamp(seconds.max(1).saturating_mul(1_000_000_000)).rfc3339()
+}
+
+/// Returns the page that an alert names, or else the route that selects one by its subject.
+fn link(alert: &Alert, ui: &str) -> String {
+    let (event, subject) = (alert.event.name(), escape_form(&alert.subject));
+    let own = alert.detail.lines().find(|it| it.starts_with(ui) && !it.ends_with('…'));
+    own.map_or_else(|| format!("{ui}alerts/open?event={event}&subject={subject}"), str::to_owned)
 }
 
 fn severity(entry: &Entry) -> Severity {
@@ -181,8 +213,8 @@ fn detail(entry: &Entry) -> String {
 }
 
 /// Lists the alerts with their details if those fit, and otherwise as many titles as fit.
-fn text(entries: &[Entry], dropped: u64) -> String {
-    let limit = MAX_TEXT_BYTES - 2 * FOOTER_BYTES;
+fn text(entries: &[Entry], dropped: u64, link: &str) -> String {
+    let limit = MAX_TEXT_BYTES.saturating_sub(2 * FOOTER_BYTES + link.len());
     let full = |entry: &Entry| format!("{}\n{}", title(entry), detail(entry));
     let mut text = match entries {
         [only] if only.alert.detail.is_empty() => title(only),
@@ -194,7 +226,7 @@ fn text(entries: &[Entry], dropped: u64) -> String {
         for (position, title) in entries.iter().map(title).enumerate() {
             if text.len() + title.len() >= limit {
                 let rest = entries.len() - position;
-                write!(text, "… and {rest} more. Run `stead alert status`.").unwrap_or_default();
+                write!(text, "… and {rest} more on the Alerts page.").unwrap_or_default();
                 break;
             }
             text.extend([title.as_str(), "\n"]);
@@ -204,7 +236,7 @@ fn text(entries: &[Entry], dropped: u64) -> String {
         write!(text, "\n\nEarlier alerts that did not fit the queue: {dropped}.")
             .unwrap_or_default();
     }
-    text.trim().to_owned()
+    format!("{}\n{link}", text.trim()).trim().to_owned()
 }
 
 /// Returns the content of a JSON string, without the quotes.
@@ -245,6 +277,17 @@ mod tests {
         let message = Message::new(entries, 0, "s");
         assert_eq!((&*message.title, message.severity), ("B (and 1 more)", Severity::Critical));
         assert_eq!(message.text, "Resolved: A\nThe problem began at 2027-01-15T08:00:00Z.\n\nB\nb");
+    }
+
+    #[test]
+    fn a_link_replaces_the_command_and_fits_a_long_message() {
+        let one = entry(Event::OomKill, "A", "Cause.\nRun `stead app status a`.", Phase::Firing);
+        let link = "https://ui.test/ui/alerts/open?event=oom-kill&subject=job+a";
+        let text = |count| {
+            Message::new(vec![one.clone(); count], 0, "s").linked("https://ui.test", true).text
+        };
+        assert_eq!(text(1), format!("Cause.\n{link}"));
+        assert!(text(999).ends_with(link) && text(999).len() <= MAX_TEXT_BYTES);
     }
 
     #[test]

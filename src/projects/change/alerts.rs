@@ -21,19 +21,20 @@ pub(crate) async fn of_risks(
     let Some(part) = proposal.parts.first() else { return };
     let (namespace, name) = (&part.after.job.namespace, &part.after.job.id);
     let (title, action) = match (decision, proposal.origin) {
-        (Decision::Hold, Origin::Commit) => {
-            ("is held", "To confirm it, run `stead git deploy -yes`.".to_owned())
-        }
-        (Decision::Hold, Origin::Update) => {
-            ("is held", format!("To confirm it, run `stead job upgrade -yes {name}`."))
-        }
-        (Decision::Hold, _) => {
-            ("is held", "To confirm it, repeat the command with -yes.".to_owned())
-        }
+        (Decision::Hold, Origin::Commit) => (
+            "is held",
+            "To confirm it, deploy it manually.\nRun `stead git deploy -yes`.".to_owned(),
+        ),
+        (Decision::Hold, Origin::Update) => (
+            "is held",
+            format!("To confirm it, update manually.\nRun `stead job upgrade -yes {name}`."),
+        ),
+        (Decision::Hold, _) => ("is held", "Repeat the change, and confirm its risks.".to_owned()),
         _ => (
             "has a risk",
             format!(
-                "If that was not intended, run `stead undo {name}`. `x-stead-hold-risks: true` holds such changes."
+                "If that was not intended, undo it. `x-stead-hold-risks: true` holds such changes.\n\
+                 Run `stead undo {name}`."
             ),
         ),
     };
@@ -69,7 +70,7 @@ pub(crate) async fn of_failure(cx: &Changes, journal: &Journal) {
         Event::DeploymentFailed,
         &subject,
         &title,
-        &format!("See `stead history {name}`."),
+        &format!("Its history has the cause.\nRun `stead history {name}`."),
     );
     cx.backups.engine.alerts().notify(alert, &format!("{} failed", journal.progress.id)).await;
 }

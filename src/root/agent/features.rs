@@ -41,7 +41,7 @@ pub(super) fn assemble(cx: &Arc<Context>, config: &Config, reloader: &Arc<Reload
     let mut all = Features::default();
     all.add(Audit::new(cx));
     all.add(Autoscaler::new(cx, &config.autoscaler));
-    let alerts = all.add(Alerts::new(cx));
+    let alerts = all.add(Alerts::new(cx).with_ui(config.ui.enabled.then(|| config.http_url())));
     let ingress = Ingress::new(cx, reloader.ingress.subscribe(), logins, &alerts);
     let ingress = all.add(ingress.protecting_ports(safe_defaults::includes_data_rules(config)));
     all.add(Apps::new(cx));

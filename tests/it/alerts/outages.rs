@@ -50,7 +50,13 @@ fn unhealthy_and_stopped_services_raise_alerts() {
     let flag = agent.job("flags/down", "");
     await_alert("job shop task server", "firing");
     await_alert("job shop task worker", "notice");
-    assert_eq!(await_alert("job shop", "firing")["Title"], "Job shop is unhealthy");
+    assert_eq!(await_alert("job shop", "firing")["Title"], "App shop is unhealthy");
+    let alert = await_alert("job shop task server", "firing");
+    assert_eq!(alert["Title"], "App shop has a service that has stopped");
+    for request in receiver.requests() {
+        assert!(request.body.contains("/ui/alerts"), "{request:?}");
+    }
+    assert!(agent.ok(&["alert", "status"]).contains("stead app status shop"));
     fs::remove_file(flag).unwrap();
     await_alert("job shop", "resolved");
     agent.ok(&["compose", "stop"]);

@@ -79,12 +79,12 @@ fn shortage(disk: &Disk, limit: u64) -> Option<String> {
     let inodes = percent_used(disk.used_inodes, disk.free_inodes);
     if is_disk_full(disk.used, disk.available, limit) {
         return Some(format!(
-            "{space}% is used, and {} MiB are free.\n`stead image gc` and `stead system gc` \
-             remove unused images and allocations.",
+            "{space}% is used, and {} MiB are free. Remove unused images or data, or enlarge the \
+             disk.\nRun `stead image gc` and `stead system gc`.",
             disk.available >> 20
         ));
     }
-    (inodes >= limit).then(|| format!("{inodes}% of its inodes are used."))
+    (inodes >= limit).then(|| format!("{inodes}% of its inodes are used. Remove unused files."))
 }
 
 #[cfg(test)]
@@ -111,6 +111,6 @@ mod tests {
         let large = Disk { used: 9_500 << 30, available: 500 << 30, ..Disk::default() };
         assert_eq!(shortage(&large, FULL_PERCENT), None);
         let inodes = shortage(&Disk { used_inodes: 99, free_inodes: 1, ..large }, FULL_PERCENT);
-        assert_eq!(inodes.unwrap(), "99% of its inodes are used.");
+        assert_eq!(inodes.unwrap(), "99% of its inodes are used. Remove unused files.");
     }
 }

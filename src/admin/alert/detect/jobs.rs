@@ -13,6 +13,7 @@ use stead_model::deployment::DeploymentStatus;
 use stead_model::evaluation::{EvalStatus, SET_ASIDE_PREFIX};
 use stead_model::fault::{self, CRASH_WINDOW_SECS as WINDOW};
 use stead_model::job::JobStatus;
+use stead_model::project::is_project;
 use stead_model::reason::DeploymentCause;
 use stead_model::{Allocation, CheckStatus, Deployment, Job, JobType};
 use stead_state::State;
@@ -20,7 +21,7 @@ use stead_state::State;
 use super::incidents::{incidents, is_oom_kill};
 use super::outages::{Outage, outages};
 use super::seconds;
-use crate::event::{Alert, Event, job_subject};
+use crate::event::{Alert, Event, Terms, job_subject};
 use crate::ledger::{Finding, Ledger};
 
 const EVENTS: [Event; 5] = [
@@ -49,7 +50,8 @@ pub fn scan_jobs(ledger: &mut Ledger, state: &State, now: i64) {
         let id = if job.parent_id.is_empty() { &job.id } else { &job.parent_id };
         let subject = job_subject(&job.namespace, id);
         let muted_until = ledger.muted_until(&subject);
-        let scan = Scan { ledger: &*ledger, state, job, subject, muted_until, now };
+        let terms = Terms::of(Some(job));
+        let scan = Scan { ledger: &*ledger, state, job, terms, subject, muted_until, now };
         // An operation causes none of these.
         findings.extend(scan.outages(&mut exits).into_iter().map(Some));
         if muted_until < now {
@@ -78,6 +80,7 @@ struct Scan<'a, 'l> {
     ledger: &'l Ledger,
     state: &'a State,
     job: &'a Job,
+    terms: Terms,
     subject: String,
     muted_until: i64,
     now: i64,
@@ -103,11 +106,15 @@ impl<'a> Scan<'a, '_> {
             let own = failures.iter().filter(|it| it.1.name == alloc.name && it.2 == *name).count();
             if fault::is_crash_loop(own, *restarts) || failed.as_ref().is_some_and(is_new) {
                 let title = if own > 1 { "keeps failing" } else { "has failed" };
-                let detail = format!("Task {name} {} on {}.", incident.cause, alloc.node_name);
+                let detail = format!(
+                    "{} {name} {} on {}.",
+                    self.terms.task, incident.cause, alloc.node_name
+                );
                 return Some(self.alert(Event::CrashLoop, title, &detail).into());
             }
         } else if let Some(alloc) = failed.filter(is_new) {
-            let detail = format!("Group {} failed on {}.", alloc.task_group, alloc.node_name);
+            let detail =
+                format!("{} {} failed on {}.", self.terms.group, alloc.task_group, alloc.node_name);
             return Some(self.alert(Event::CrashLoop, "has failed", &detail).into());
         }
         self.ongoing(Event::CrashLoop).filter(|_| last.is_some() || failed.is_some())
@@ -116,9 +123,10 @@ impl<'a> Scan<'a, '_> {
     /// Reports a failing health check, or a failure that has outlasted a mute.
     fn unhealthy(&self) -> Option<Finding> {
         let alert = self.deployed_allocs().find_map(|alloc| {
-            let (group, node) = (&alloc.task_group, &alloc.node_name);
+            let (group, node) =
+                (format!("{} {}", self.terms.group, alloc.task_group), &alloc.node_name);
             if is_failed(alloc) {
-                let detail = format!("Group {group} failed on {node}.");
+                let detail = format!("{group} failed on {node}.");
                 return Some(self.alert(Event::CrashLoop, "has failed", &detail));
             }
             let is_unhealthy = alloc.client_status == ClientStatus::Running
@@ -126,7 +134,7 @@ impl<'a> Scan<'a, '_> {
                 && !is_starting_again(alloc, self.now)
                 && alloc.services.iter().any(|service| service.status == CheckStatus::Failure);
             is_unhealthy.then(|| {
-                let detail = format!("A health check of group {group} keeps failing on {node}.");
+                let detail = format!("A health check of {group} keeps failing on {node}.");
                 self.alert(Event::CrashLoop, "is unhealthy", &detail)
             })
         })?;
@@ -146,8 +154,8 @@ impl<'a> Scan<'a, '_> {
                         ("has stopped", "exited with code 0, and is not restarted", 0)
                     }
                 };
-                let title = format!("has a task that {title}");
-                let detail = format!("Task {task} on {} {cause}.", alloc.node_name);
+                let title = format!("has a {} that {title}", self.terms.task);
+                let detail = format!("{} {task} on {} {cause}.", self.terms.task, alloc.node_name);
                 let subject = Alert::subject(&format!("{} task {task}", self.subject));
                 let alert = Alert { subject, ..self.alert(Event::CrashLoop, &title, &detail) };
                 if outage != Outage::Exited {
@@ -189,10 +197,13 @@ impl<'a> Scan<'a, '_> {
         if !self.is_within(time, WINDOW) {
             return self.ongoing(Event::OomKill).filter(|_| self.is_within(time, OOM_WINDOW));
         }
-        let detail = format!(
-            "The kernel killed task {name} on {}. Raise `memory` or `memory_max` in its resources.",
-            alloc.node_name
-        );
+        let limit = if is_project(self.job) {
+            "its `mem_limit` in the Compose file"
+        } else {
+            "`memory` or `memory_max` in its resources"
+        };
+        let (task, node) = (self.terms.task, &alloc.node_name);
+        let detail = format!("The kernel killed {task} {name} on {node}. Raise {limit}.");
         Some(self.alert(Event::OomKill, "ran out of memory", &detail).into())
     }
 
@@ -211,7 +222,8 @@ impl<'a> Scan<'a, '_> {
                     && last.reason().reverted_to().is_none()
                     && seconds(last.modify_time) > self.muted_until =>
             {
-                let alert = self.alert(Event::DeploymentFailed, "failed to deploy", &cause(last));
+                let alert =
+                    self.alert(Event::DeploymentFailed, "failed to deploy", &cause(self.job, last));
                 Some(alert.into())
             }
             // A version without a deployment has replaced the failed one.
@@ -265,8 +277,9 @@ impl<'a> Scan<'a, '_> {
                 && self.is_within(seconds(it.modify_time), WINDOW)
         };
         let title = "failed to deploy and was reverted";
-        let describe =
-            |it: &'a Deployment| (it, self.alert(Event::DeploymentFailed, title, &cause(it)));
+        let describe = |it: &'a Deployment| {
+            (it, self.alert(Event::DeploymentFailed, title, &cause(self.job, it)))
+        };
         self.deployments().filter(is_new).map(describe).collect()
     }
 
@@ -291,9 +304,10 @@ impl<'a> Scan<'a, '_> {
         }
         let mut failed = alloc.task_states.iter().filter(|(_, task)| task.failed);
         let cause = failed.find_map(|(name, task)| {
-            Some(format!("Task {name} {}", incidents(&task.events).pop()?.cause))
+            Some(format!("{} {name} {}", self.terms.task, incidents(&task.events).pop()?.cause))
         });
-        let cause = cause.unwrap_or_else(|| format!("Group {} failed", alloc.task_group));
+        let cause =
+            cause.unwrap_or_else(|| format!("{} {} failed", self.terms.group, alloc.task_group));
         let detail = format!("{cause} on {}.", alloc.node_name);
         Some(self.alert(Event::PeriodicFailed, "failed in its last run", &detail).into())
     }
@@ -309,18 +323,20 @@ impl<'a> Scan<'a, '_> {
         let mut groups = failure.into_iter().flat_map(|eval| &eval.failed_tg_allocs);
         let evals = self.state.evals_by_job(&self.job.key());
         let mut evals = evals.filter(|eval| eval.modify_index >= self.job.create_index);
+        let Terms { job, group: noun, .. } = self.terms;
         let detail = match groups.find(|(_, metric)| !is_system || metric.nodes_exhausted > 0) {
-            _ if is_set_aside => "The scheduler has set the job aside.".to_owned(),
+            _ if is_set_aside => format!("The server has set the {job} aside."),
             Some((group, metric)) => match metric.dimension_exhausted.keys().next() {
-                Some(resource) => format!("No node has capacity for group {group}: {resource}."),
-                None => format!("No available node meets the requirements of group {group}."),
+                Some(resource) => format!("No node has capacity for {noun} {group}: {resource}."),
+                None => format!("No available node meets the requirements of {noun} {group}."),
             },
             None if evals.any(|eval| eval.status == EvalStatus::Pending) => {
                 return self.ongoing(Event::PlacementFailed);
             }
             None => return None,
         };
-        let alert = self.alert(Event::PlacementFailed, "cannot be placed", &detail);
+        let title = if is_project(self.job) { "cannot start" } else { "cannot be placed" };
+        let alert = self.alert(Event::PlacementFailed, title, &detail);
         Some(Finding { alert, grace: PLACEMENT_GRACE })
     }
 
@@ -357,8 +373,10 @@ impl<'a> Scan<'a, '_> {
         };
         let is_plain = |it: char| it.is_alphanumeric() || "-_./".contains(it);
         let id = if self.job.id.chars().all(is_plain) { self.job.id.as_str() } else { "JOB" };
-        let detail = format!("{cause}\nRun `stead job status {namespace}{id}`.");
-        Alert::new(event, &self.subject, &format!("Job {name} {predicate}"), &detail)
+        let noun = self.terms.job;
+        let detail = format!("{cause}\nRun `stead {noun} status {namespace}{id}`.");
+        let title = capitalize(format!("{noun} {name} {predicate}"));
+        Alert::new(event, &self.subject, &title, &capitalize(detail))
     }
 }
 
@@ -379,11 +397,23 @@ fn is_starting_again(alloc: &Allocation, now: i64) -> bool {
     })
 }
 
-fn cause(deployment: &Deployment) -> String {
+fn cause(job: &Job, deployment: &Deployment) -> String {
     let cause = match deployment.reason().cause {
         Some(DeploymentCause::ProgressDeadline) => "did not become healthy in time",
+        Some(DeploymentCause::Unhealthy) if is_project(job) => "had unhealthy services",
         Some(DeploymentCause::Unhealthy) => "had unhealthy allocations",
         _ => "was marked as failed",
     };
+    // An app numbers its versions differently from its job.
+    if is_project(job) {
+        return format!("The new version {cause}.");
+    }
     format!("Version {} {cause}.", deployment.job_version)
+}
+
+fn capitalize(mut text: String) -> String {
+    if let Some(first) = text.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    text
 }

@@ -60,7 +60,8 @@ pub fn scan_nodes(ledger: &mut Ledger, state: &State, servers: &[ServerContact],
     let mut findings: Vec<_> =
         names.filter_map(|name| ledger.ongoing(Event::NodeLost, &clocks::subject(name))).collect();
     for server in servers {
-        let detail = "The leader cannot reach this server. Run `stead server members`.";
+        let detail =
+            "The leader cannot reach this server. Check its host.\nRun `stead server members`.";
         match server.is_reachable {
             Some(true) => {}
             Some(false) => findings.push(lost(&server.name, detail, SERVER_GRACE)),
@@ -75,7 +76,7 @@ pub fn scan_nodes(ledger: &mut Ledger, state: &State, servers: &[ServerContact],
             let detail = if node.attributes.contains_key(fencing::LEAVING) {
                 "Its agent was stopped. Start it, or see `journalctl -u stead` on the node."
             } else {
-                "The node has missed its heartbeats. Run `stead node status`."
+                "The node has missed its heartbeats. Check its host.\nRun `stead node status`."
             };
             findings.push(lost(&node.name, detail, 0));
         }
@@ -88,7 +89,7 @@ pub fn scan_nodes(ledger: &mut Ledger, state: &State, servers: &[ServerContact],
         let faults = stead_network::drift::faults(node);
         if !faults.is_empty() && is_current {
             let title = format!("The network of node {} has a fault", node.name);
-            let detail = format!("Run `stead doctor` on the node.\n{}", faults.join("\n"));
+            let detail = format!("Doctor has the fix for this node.\n{}", faults.join("\n"));
             let alert = Alert::new(Event::NodeLost, &network(&node.name), &title, &detail);
             findings.push(Finding { alert, grace: NETWORK_GRACE });
         }

@@ -16,8 +16,8 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use stead_feature::{Context, Feature, Route, Store, now};
 use stead_http::node_api::NodeApiResult;
-use stead_model::VariableKey;
 use stead_model::acl::MAINTENANCE_NAMESPACE;
+use stead_model::{JobKey, VariableKey};
 use stead_state::watch::WatchGuard;
 use stead_state::{RowKey, Topic};
 
@@ -25,7 +25,7 @@ use self::leader::deliver::LastPing;
 use self::leader::journal::Journal;
 use crate::config::Config;
 use crate::ledger::Ledger;
-use crate::{Alert, Event, job_subject};
+use crate::{Alert, Event, Terms, job_subject};
 
 const CONFIG_PATH: &str = "alerts/config";
 /// Delay before a failed read or write of the store is retried.
@@ -37,6 +37,7 @@ const STORE_RETRY: Duration = Duration::from_secs(5);
 pub struct Alerts {
     cx: Arc<Context>,
     journal: Journal,
+    own_ui_url: Option<String>,
     heartbeat: Mutex<LastPing>,
     /// Held while a request changes the settings.
     changing: tokio::sync::Mutex<()>,
@@ -67,9 +68,25 @@ impl Alerts {
         Self {
             cx: Arc::clone(cx),
             journal: Journal::default(),
+            own_ui_url: None,
             heartbeat: Mutex::default(),
             changing: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Sets the web UI on the agent's own address. Messages link to it if it has no host name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_ui(self, own_ui_url: Option<String>) -> Self {
+        Self { own_ui_url, ..self }
+    }
+
+    /// Returns the nouns for an alert about a job.
+    #[doc(hidden)]
+    pub fn terms(&self, namespace: &str, id: &str) -> Terms {
+        let key = JobKey::new(namespace, id);
+        let job = self.store().ok().and_then(|store| store.0.state().job(&key).cloned());
+        Terms::of(job.as_deref())
     }
 
     /// Reports a problem. Until it is resolved, calls with its event and subject send only a new

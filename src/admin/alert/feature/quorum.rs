@@ -77,15 +77,15 @@ pub(crate) async fn watch_quorum(cx: &Arc<Alerts>) {
 fn alert(server: &str, fenced: &[JobKey]) -> Alert {
     let names: Vec<&str> = fenced.iter().map(|it| &*it.id).collect();
     let effect = if names.is_empty() {
-        "Tasks keep running.".to_owned()
+        "Apps keep running.".to_owned()
     } else {
         format!(
-            "Only the jobs with automatic failover are fenced, and stay down: {}",
+            "Only the apps with automatic failover are fenced, and stay down: {}",
             names.join(", ")
         )
     };
     let detail = format!(
-        "Server {server} cannot reach a majority of the servers, so no job can be changed or \
+        "Server {server} cannot reach a majority of the servers, so no app can be changed or \
          rescheduled.\nStart the other servers, or check the network.\n{effect}"
     );
     Alert::new(Event::QuorumLost, SUBJECT, "The cluster has no leader", &detail)
@@ -116,7 +116,7 @@ async fn flush(cx: &Alerts, ledger: &mut Ledger, config: &Config) -> bool {
     let mut sends = Vec::new();
     for channel in config.channels.values() {
         if let Some(batch) = ledger.batch(&channel.name, &cx.config.name, now()) {
-            sends.push(send(channel, batch));
+            sends.push(send(cx, channel, batch));
         }
     }
     for (name, batch, error) in join_all(sends).await {
@@ -125,8 +125,12 @@ async fn flush(cx: &Alerts, ledger: &mut Ledger, config: &Config) -> bool {
     config.channels.keys().any(|name| ledger.delay(name, now()).is_some())
 }
 
-async fn send(channel: &Channel, batch: Batch) -> (&str, Batch, Option<String>) {
-    let error = deliver::attempt(channel, &batch.message).await;
+async fn send<'a>(
+    cx: &Alerts,
+    channel: &'a Channel,
+    batch: Batch,
+) -> (&'a str, Batch, Option<String>) {
+    let error = deliver::attempt(cx, channel, &batch.message).await;
     (&channel.name, batch, error)
 }
 

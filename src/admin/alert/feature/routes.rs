@@ -96,7 +96,7 @@ async fn add(cx: &Alerts, store: &Store, request: &FeatureRequest<'_>) -> NodeAp
     let is_tested = request.param("test") != "false";
     if is_tested {
         let message = Message::test(&cx.config.name, now());
-        if let Some(error) = deliver::attempt(&channel, &message).await {
+        if let Some(error) = deliver::attempt(cx, &channel, &message).await {
             return Err(test_failed(&error));
         }
     }
@@ -190,7 +190,7 @@ async fn test(cx: &Alerts, store: &Store, name: &str) -> NodeApiResult<Vec<Alert
 }
 
 async fn test_channel(cx: &Alerts, store: &Store, channel: &Channel) -> AlertTestResult {
-    let error = deliver::attempt(channel, &Message::test(&cx.config.name, now())).await;
+    let error = deliver::attempt(cx, channel, &Message::test(&cx.config.name, now())).await;
     cx.journal.edit(store, |it| it.record(&channel.name, None, error.as_deref(), now()));
     AlertTestResult { name: channel.name.clone(), error: error.unwrap_or_default() }
 }

@@ -33,6 +33,7 @@ pub(super) async fn ntfy(channel: &Channel, message: &Message) -> Result<(), Fai
         "topic": topic,
         "title": message.title,
         "message": message.text,
+        "click": message.link,
         "priority": priority,
         "tags": [tag, message.server.as_str()],
     });

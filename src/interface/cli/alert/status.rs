@@ -59,8 +59,8 @@ fn active(entries: &[AlertEntry]) -> String {
     }
     let mut rows = vec![row(["Since", "Event", "Summary", "Detail"])];
     for it in entries {
-        let detail = it.detail.lines().next().unwrap_or_default();
-        rows.push(row([&time(it.since), &it.event, &it.title, detail]));
+        let detail = it.detail.replace('\n', " ");
+        rows.push(row([&time(it.since), &it.event, &it.title, &detail]));
     }
     table(&rows)
 }

@@ -5,11 +5,13 @@ use stead_api_client::v1;
 use stead_model::acl::Permission;
 use stead_view::{Failover, FailoverRequest, Move, Standby};
 
-use super::jobs::problem::{Problem, Remedy};
+use super::backups::sentence;
+use super::cluster;
+use super::jobs::problem::Problem;
 use super::jobs::target;
 use crate::context::Context;
 use crate::error::Result;
-use crate::html::{Action, Icon, Tone, badge, facts, format, notice};
+use crate::html::{Action, Tone, badge, facts, format, notice};
 use crate::link;
 use crate::response::Outcome;
 use crate::route::{Route, action};
@@ -152,8 +154,8 @@ pub(super) async fn failures(cx: &Context) -> Vec<(String, Markup, Problem)> {
         let subject = html! { "The standby copy of " a href=(url) { (cluster::name(&copy.job)) } };
         let text = format::capitalize(&copy.summary());
         let problem = Problem::new(tone(copy), "Standby", "needs attention", text);
-        let problem = problem.remedy(Remedy::link(Icon::JOBS, "Open", url));
-        (format!("problem-standby-{}", copy.id), subject, problem)
+        let open = super::jobs::problem::Remedy::link(crate::html::Icon::JOBS, "Open", url);
+        (format!("problem-standby-{}", copy.id), subject, problem.remedy(open))
     };
     copies.iter().filter(|copy| copy.has_problem()).map(problem).collect()
 }

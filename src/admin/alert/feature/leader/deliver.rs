@@ -4,8 +4,12 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use http::Method;
+use stead_feature::calls::read_json;
 use stead_feature::{Store, now};
+use stead_http::Body;
 use stead_sys::tasks::CancellationToken;
+use stead_view::IngressStatus;
 
 use crate::config::{Channel, Heartbeat};
 use crate::feature::Alerts;
@@ -16,6 +20,8 @@ use crate::send::{self, HeartbeatClient};
 const MAX_SLEEP_SECONDS: u64 = 60;
 /// Longest delay after a failed heartbeat. Healthchecks.io ignores more than five a minute.
 const HEARTBEAT_RETRY_SECONDS: u64 = 20;
+/// Longest time for which a message waits for the web UI's host name, as without a leader.
+const ORIGIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of the heartbeats that this agent has sent.
 #[derive(Debug, Clone, Default)]
@@ -39,7 +45,8 @@ pub(crate) async fn channel(
             journal.edit(store, |it| (it.delay(name, time), it.batch(name, &cx.config.name, time)));
         let (delay, batch) = next.unwrap_or_default();
         if let Some(batch) = batch.filter(|_| journal.may_deliver(store)) {
-            let (error, retry_after) = attempt_with_delay(channel, &batch.message).await.unzip();
+            let (error, retry_after) =
+                attempt_with_delay(cx, channel, &batch.message).await.unzip();
             journal.edit(store, |it| it.record(name, Some(&batch), error.as_deref(), now()));
             if let Some(delay) = retry_after {
                 outdated.run_until_cancelled(tokio::time::sleep(delay)).await;
@@ -56,14 +63,21 @@ pub(crate) async fn channel(
 }
 
 /// Sends a message once, and returns the error.
-pub(crate) async fn attempt(channel: &Channel, message: &Message) -> Option<String> {
-    attempt_with_delay(channel, message).await.map(|(error, _)| error)
+pub(crate) async fn attempt(cx: &Alerts, channel: &Channel, message: &Message) -> Option<String> {
+    attempt_with_delay(cx, channel, message).await.map(|(error, _)| error)
 }
 
 /// Like [`attempt`], and also returns the delay that the server requested.
-async fn attempt_with_delay(channel: &Channel, message: &Message) -> Option<(String, Duration)> {
+async fn attempt_with_delay(
+    cx: &Alerts,
+    channel: &Channel,
+    message: &Message,
+) -> Option<(String, Duration)> {
     let (name, title) = (channel.name.as_str(), message.title.as_str());
-    let failure = send::deliver(channel, message).await.err();
+    let public = ui_origin(cx).await;
+    let origin = public.as_ref().or(cx.own_ui_url.as_ref());
+    let linked = origin.map(|origin| message.linked(origin, public.is_some()));
+    let failure = send::deliver(channel, linked.as_ref().unwrap_or(message)).await.err();
     let error = failure.map(|it| (it.error.to_string(), it.retry_after));
     if let Some((error, _)) = &error {
         tracing::warn!(channel = name, title, %error, "failed to send an alert");
@@ -71,6 +85,18 @@ async fn attempt_with_delay(channel: &Channel, message: &Message) -> Option<(Str
         tracing::info!(channel = name, title, "sent an alert");
     }
     error
+}
+
+/// Returns the web UI's URL on the ingress.
+async fn ui_origin(cx: &Alerts) -> Option<String> {
+    let read = async {
+        let response =
+            cx.call_api(Method::GET, "ingress/status?brief=true&namespace=*", Body::empty());
+        let status: IngressStatus = read_json(response.await.ok()?).await.ok()?;
+        status.ui_origin().map(str::to_owned)
+    };
+    let public = tokio::time::timeout(ORIGIN_TIMEOUT, Box::pin(read)).await;
+    public.ok().flatten()
 }
 
 /// Sends heartbeats while this server has a quorum.

@@ -18,9 +18,9 @@ pub(super) async fn watch(cx: &Alerts, store: &Store) {
 fn finding(name: &str, is_fenced: bool) -> Finding {
     let title = format!("Server {name} is running although a forced recovery removed it");
     let status = if is_fenced {
-        "The server is fenced now, but may have run jobs from old data."
+        "The server is fenced now, but may have run apps from old data."
     } else {
-        "The server belongs to a second cluster, which may run the same jobs from other data."
+        "The server belongs to a second cluster, which may run the same apps from other data."
     };
     let detail = format!(
         "{status} Check its volumes for writes that you need.\nThen stop its agent, move `server` \

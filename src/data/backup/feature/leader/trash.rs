@@ -216,7 +216,7 @@ pub(crate) async fn evicted(cx: &Backups, store: &Store, node: &NodeId, entries:
     let title = format!("Trash entries on {name} were deleted early");
     let detail = format!(
         "A disk was short of space, so these entries were deleted: {}.\n\
-         Free some space to keep the others; `stead trash list` shows them.",
+         Free some space to keep the others.\nRun `stead trash list` to see them.",
         stead_model::trash::names(&entries)
     );
     let alert = Alert::new(Event::DiskFilling, &format!("trash on {name}"), &title, &detail);

@@ -178,10 +178,9 @@ impl Run<'_> {
             };
             routes::submit(self.cx, store, entry).await?;
             if own.view.automatic {
-                let title =
-                    format!("Job {} failed on {to}, and returns to {from}", jobs.join(", "));
+                let title = format!("{} failed on {to}, and returns to {from}", jobs.join(", "));
                 let (subject, detail) =
-                    (self.lease().holder(), "`stead job status` has the cause.");
+                    (self.lease().holder(), "Run `stead job status` for the cause.");
                 let alert = Alert::new(Event::PlacementFailed, &subject, &title, detail);
                 self.cx.backups.engine.alerts().notify(alert, id).await;
             }

@@ -145,7 +145,7 @@ pub(super) async fn attempt(cx: &Moves, store: &Store, set: &Set) {
     tracing::warn!(%job, node = %set.source_name, %error, "failed to hand over a job");
     // A restart of the agent needs no action. If it stays away, the copy's status raises an alert.
     if !is_stopping {
-        let title = format!("Job {job} cannot leave the drained node {}", set.source_name);
+        let title = format!("{job} cannot leave the drained node {}", set.source_name);
         let detail =
             format!("Run `stead job failover {}` for the cause and the options.", ShellWord(job));
         let alert =

@@ -219,11 +219,8 @@ async fn discard(run: &mut Run<'_>, node: &NodeId) -> NodeApiResult<()> {
     let notice = note_trash(run, node.clone()).await;
     let view = &run.entry.view;
     if run.entry.reach == Reach::Committed && !view.lossless && !notice.is_empty() {
-        let title = format!(
-            "The old data of job {} is in the trash of {}",
-            view.jobs.join(", "),
-            view.from
-        );
+        let title =
+            format!("The old data of {} is in the trash of {}", view.jobs.join(", "), view.from);
         let detail = format!("It has the writes that the failover lost. {notice}");
         let alert = Alert::new(Event::NodeLost, &run.lease().holder(), &title, &detail);
         engine.alerts().notify(alert, &format!("{}-trash", view.id)).await;

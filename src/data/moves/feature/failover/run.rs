@@ -367,7 +367,7 @@ impl Run<'_> {
     async fn observe(&mut self) -> NodeApiResult<()> {
         let view = &self.entry.view;
         if view.automatic && !view.lossless {
-            let title = format!("Job {} failed over to {}", view.jobs.join(", "), view.to);
+            let title = format!("{} failed over to {}", view.jobs.join(", "), view.to);
             let detail = format!(
                 "Node {} was lost. The copy was {} s old, and later writes are missing. They go to \
                  the trash of that node when it returns.",

@@ -86,7 +86,7 @@ async fn attempt(cx: &Moves, store: &Store, set: Set) -> String {
         }
         Err(error) => {
             tracing::warn!(%job, %error, "automatic failover was refused");
-            let title = format!("Job {job} cannot fail over from {}", set.source_name);
+            let title = format!("{job} cannot fail over from {}", set.source_name);
             let detail = format!(
                 "Run `stead job failover {}` for the cause and the options.",
                 ShellWord(job)

@@ -158,11 +158,12 @@ fn is_complete(state: &State, set: &Set, plan: &Journal) -> bool {
 /// Omits the error of a pass, which can quote a file name or a registry's response.
 fn alert(copy: &Standby) -> Alert {
     let job = job_subject(&copy.namespace, &copy.job);
+    let name = job.strip_prefix("job ").unwrap_or(&job);
     let title = match copy.status.as_str() {
-        Standby::SOURCE_LOST => format!("The node with the data of {job} is down"),
-        Standby::KEPT => format!("The standby copy of {job} may be its only data"),
-        Standby::BLOCKED => format!("The standby node cannot run {job}"),
-        status => format!("The standby copy of {job} is {status}"),
+        Standby::SOURCE_LOST => format!("The node with the data of {name} is down"),
+        Standby::KEPT => format!("The standby copy of {name} may be its only data"),
+        Standby::BLOCKED => format!("The standby node cannot run {name}"),
+        status => format!("The standby copy of {name} is {status}"),
     };
     let age = copy.age().map_or_else(
         || "No copy is available.".to_owned(),
@@ -174,7 +175,14 @@ fn alert(copy: &Standby) -> Alert {
         age
     };
     let subject = format!("{SUBJECT_PREFIX}{job} from {}", copy.source);
-    Alert::new(Event::BackupMissing, &subject, &title, &format!("{age}\nhint: {}", copy.hint()))
+    let action = match copy.status.as_str() {
+        Standby::KEPT => format!("hint: {}", copy.hint()),
+        Standby::SOURCE_LOST => {
+            format!("Wait for {}, or fail over.\nRun `stead job failover` for that.", copy.source)
+        }
+        _ => "Run `stead job standby` for the cause.".to_owned(),
+    };
+    Alert::new(Event::BackupMissing, &subject, &title, &format!("{age}\n{action}"))
 }
 
 /// Raises and resolves the alerts. Never returns.

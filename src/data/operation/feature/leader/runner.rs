@@ -176,7 +176,7 @@ impl Runner<'_> {
         } else if self.engine.status(&self.id).is_some_and(|status| !status.stuck) {
             tracing::warn!(operation = holder, "operation is stuck");
             // The cause could quote a secret.
-            let detail = "Its jobs may be stopped. Run `stead operation list` for the cause.";
+            let detail = "Its apps may be stopped.\nRun `stead operation list` for the cause.";
             alerts
                 .raise(Alert::new(event, holder, &format!("The {holder} is stuck"), detail))
                 .await;

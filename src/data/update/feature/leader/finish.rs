@@ -124,34 +124,34 @@ fn note_deployment(store: &Store, record: &mut Record, journal: &Journal, time: 
 
 /// Sends the alert for the result. It quotes no error, which could contain a secret.
 async fn report(cx: &Updates, journal: &Journal) {
-    const DETAILS: &str = "See `stead job outdated -all`.";
+    const DETAILS: &str = "Run `stead job outdated -all` for the cause.";
     let UpdateRun { id, namespace, job_id: job, changes, status, explanation, .. } = &journal.run;
     let images: Vec<String> = changes.iter().take(3).map(|it| short_image(&it.to)).collect();
     let images = images.join(", ");
+    let noun = cx.alerts.terms(namespace, job).job;
+    // The explanation names tasks and allocations. An app's page rewords it.
+    let explain = |label: &str| {
+        if noun == "job" { format!(" {label}: {explanation}.") } else { String::new() }
+    };
     let (event, title, detail, id) = match status.as_str() {
         UpdateRun::APPLIED => {
-            let title = format!("Job {job} was updated");
-            (
-                Event::UpdateApplied,
-                title,
-                format!("It now runs {images}. Result: {explanation}."),
-                id,
-            )
+            let title = format!("The {noun} {job} was updated");
+            (Event::UpdateApplied, title, format!("It now runs {images}.{}", explain("Result")), id)
         }
         UpdateRun::ROLLED_BACK => {
-            let title = format!("The update of job {job} was rolled back");
-            let detail = format!("Cause: {explanation}. Not tried again automatically: {images}.");
+            let title = format!("The update of {noun} {job} was rolled back");
+            let detail =
+                format!("Not tried again automatically: {images}.{}\n{DETAILS}", explain("Cause"));
             (Event::UpdateRolledBack, title, detail, id)
         }
         UpdateRun::FAILED if journal.keeps_snapshot => {
             let title =
-                format!("Job {job} is stopped, because its update could not be rolled back");
+                format!("The {noun} {job} is stopped, because its update could not be rolled back");
             (Event::UpdateFailed, title, DETAILS.to_owned(), id)
         }
         UpdateRun::FAILED => {
-            let title = format!("The update of job {job} could not start");
-            let detail =
-                format!("The job keeps its previous images in place of {images}. {DETAILS}");
+            let title = format!("The update of {noun} {job} could not start");
+            let detail = format!("It keeps its previous images in place of {images}.\n{DETAILS}");
             // Retries of the same images are reported once.
             (Event::UpdateFailed, title, detail, &images)
         }

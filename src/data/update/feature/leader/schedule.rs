@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use stead_alert::{Alert, Event, job_subject};
+use stead_alert::{Alert, Event, Terms, job_subject};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, JobKey, Nanos, Timestamp};
@@ -276,8 +276,9 @@ async fn notify_available(
             continue;
         }
         let image = short_image(&format!("{}@{digest}", status.available));
-        let title = format!("A newer image is available for job {}", job.id);
-        let detail = format!("Task {}: {image}. Apply it with `stead job upgrade`.", status.task);
+        let Terms { job: noun, task, .. } = Terms::of(Some(job));
+        let title = format!("A newer image is available for {noun} {}", job.id);
+        let detail = format!("Update {task} {} to {image}.\nRun `stead job upgrade`.", status.task);
         cx.alerts
             .notify(Alert::new(Event::UpdateAvailable, &subject, &title, &detail), digest)
             .await;

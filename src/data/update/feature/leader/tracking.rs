@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::de::IgnoredAny;
-use stead_alert::{Alert, Event, job_subject};
+use stead_alert::{Alert, Event, Terms, job_subject};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_image::Digest;
@@ -66,9 +66,10 @@ pub(super) async fn record(
     match worst {
         (0, _) => cx.alerts.resolve(Event::UpdateFailed, &alert_subject(job)).await,
         (FAILURES.., task) => {
-            let title = format!("Job {} cannot be checked for newer images", job.id);
+            let Terms { job: noun, task: part, .. } = Terms::of(Some(job));
+            let title = format!("The {noun} {} cannot be checked for newer images", job.id);
             let detail = format!(
-                "The registry check of task {task} keeps failing, so it gets no updates.\nRun \
+                "The registry check of {part} {task} keeps failing, so it gets no updates.\nRun \
                  `stead job outdated` for the cause."
             );
             let alert = Alert::new(Event::UpdateFailed, &alert_subject(job), &title, &detail);
@@ -89,10 +90,12 @@ async fn report_ranges(cx: &Updates, job: &Job, subjects: &[Subject<'_>]) {
     let (event, about) = (Event::UpdateAvailable, alert_subject(job));
     if let Some(index) = ranges.iter().position(|it| *it == Some(RangeState::Ended)) {
         let Subject { task, name, .. } = &subjects[index];
-        let title = format!("The update range of job {} has ended", job.id);
+        let Terms { job: noun, task: part, .. } = Terms::of(Some(job));
+        let title = format!("The update range of {noun} {} has ended", job.id);
         let detail = format!(
-            "Task {task} stays at {}, because only higher versions still get new images.\nRead \
-             their release notes, and move to a newer tag. `stead job outdated` lists the newest.",
+            "The {part} {task} stays at {}, because only higher versions still get new images.\n\
+             Read their release notes, and move to a newer tag.\n\
+             Run `stead job outdated` for the newest.",
             name.with(name.tag, "")
         );
         cx.alerts.raise(Alert::new(event, &about, &title, &detail)).await;

@@ -289,7 +289,7 @@ impl<'a> Run<'a> {
             let state = self.deployment.message.lines().last().unwrap_or_default();
             let (Record { name, id, .. }, number) = (&self.record, self.deployment.number);
             let title = format!("Commit {} of {name} failed", self.commit());
-            let detail = format!("{state}.\nThe cause is in `stead git logs {name} {number}`.");
+            let detail = format!("{state}.\nRun `stead git logs {name} {number}` for the cause.");
             let subject = format!("{} deployment {number}", self.record.alert_subject());
             self.git
                 .alerts

@@ -22,7 +22,7 @@ pub(super) fn findings(status: &AlertStatus) -> Vec<Finding> {
     if let Some(heartbeat) = status.heartbeat.as_ref().filter(|it| !it.error.is_empty()) {
         findings.push(warning(CHECK, format!("the heartbeat fails: {}", heartbeat.error), hint));
     }
-    let active = status.active.iter().map(|alert| format!("{} of {}", alert.event, alert.subject));
+    let active = status.active.iter().map(|alert| alert.title.clone());
     if let Some(active) = names(active) {
         let hint = "run `stead alert status` for the details";
         findings.push(warning(CHECK, format!("active alerts: {active}"), hint));

@@ -19,7 +19,7 @@ fn is_gap(item: &BackupItem) -> bool {
 pub(super) fn findings(status: &BackupStatus, now: i64) -> Vec<Finding> {
     if !status.configured {
         let found =
-            "no backups are set up, so the jobs, secrets and volumes are lost with the disk";
+            "no backups are set up, so the apps, secrets and volumes are lost with the disk";
         return vec![warning(
             CHECK,
             found,
@@ -44,8 +44,7 @@ pub(super) fn findings(status: &BackupStatus, now: i64) -> Vec<Finding> {
     }
     let skipped = status.items.iter().filter(|item| is_gap(item));
     if let Some(skipped) = names(skipped.map(|item| format!("`{}`", item.label()))) {
-        let hint =
-            "run `stead backup status` for the reasons, and save any that you need otherwise";
+        let hint = "save any that you need otherwise; run `stead backup status` for the reasons";
         findings.push(warning(CHECK, format!("the backups do not cover {skipped}"), hint));
     }
     for text in &status.warnings {

@@ -38,7 +38,7 @@ pub(super) fn findings(updates: &ImageUpdates, now: i64) -> Vec<Finding> {
     }
     if findings.is_empty() {
         let found = names(followed().map(job)).map_or_else(
-            || "no job has automatic updates; `stead job outdated` lists newer images".to_owned(),
+            || "no app has automatic updates; `stead job outdated` lists newer images".to_owned(),
             |jobs| format!("following the images of {jobs}"),
         );
         findings.push(good(CHECK, found));
