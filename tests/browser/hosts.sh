@@ -53,7 +53,7 @@ END
   "$1/pebble-challtestsrv" -dnsserver $outside:53 -management $outside:8055 -defaultIPv4= -defaultIPv6= -doh= -http01= -https01= -tlsalpn01= &
   PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 "$1/pebble" -config pebble.json -dnsserver $outside:53 &
   eventually curl -f --cacert listener.pem -o root.pem https://$outside:15000/roots/0
-  for name in stead ntfy shop store site; do
+  for name in stead ntfy shop store site diary blog; do
     eventually curl -f -d "{\"host\": \"$name.example.com\", \"addresses\": [\"203.0.113.10\"]}" http://$outside:8055/add-a
   done
 }
@@ -77,6 +77,14 @@ init() {
   while :; do sleep infinity & wait; done
 }
 
+# Writes the stand-in for BuildKit's image to DIR/buildkit.tar.
+archive_buildkit() {
+  local program
+  program=$(bash "$here/../programs.sh" buildkitd)
+  ENGINE=stead ARCHIVE=$dir/buildkit.tar PATH=$PATH:${program%/*} \
+    bash -ec '. "$0"; image() { image_archive "$@"; }; buildkit_image' "$here/../differential/functions.sh"
+}
+
 up() {
   [ ! -e "$dir/init.pid" ] || { echo "$dir already has hosts" >&2; exit 1; }
   local pebble
@@ -86,6 +94,7 @@ up() {
   setsid --fork unshare --net --mount --pid --kill-child env -i PATH="$PATH" bash "$here/hosts.sh" init "$dir" "${pebble%/*}" \
     </dev/null >>"$dir/agent.log" 2>&1
   bash "$here/../catalog/image.sh" ntfy "$dir/ntfy.tar"
+  archive_buildkit
   eventually test -e "$dir/ready"
   ln "$1" "$dir/atlas/bin/stead" 2>/dev/null || cp "$1" "$dir/atlas/bin/stead"
   cp "$dir/listener.pem" "$dir/atlas/etc"
@@ -104,7 +113,7 @@ server {
 }
 client {
   registry_mirrors    = ["http://$outside:5055"]
-  insecure_registries = ["http://$outside:5055"]
+  insecure_registries = ["http://$outside:5055", "http://$outside:5056"]
 }
 END
   enter bash "$here/hosts.sh" atlas "$dir" "stead setup -ui-host stead.example.com" </dev/null >"$dir/setup.txt"

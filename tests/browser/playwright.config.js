@@ -2,7 +2,11 @@ import { fileURLToPath } from "node:url";
 
 import { defineConfig } from "@playwright/test";
 
+import { PHONE } from "./support/crawl.js";
+
 const BEFORE_DEMO = ["empty.spec.js", "install-app.spec.js", "journey.spec.js", "maintenance.spec.js", "project-data.spec.js", "upkeep.spec.js", "people.spec.js", "project.spec.js", "reach.spec.js", "standby.spec.js"];
+const DEVICES = { desktop: {}, phone: { viewport: PHONE, hasTouch: true, colorScheme: "dark" } };
+const DEVICE = process.env.STEAD_BROWSER_DEVICE ?? "desktop";
 /** The specs for cluster.sh and for hosts.sh. */
 const PROJECTS = {
   // The first test that needs the demo's data seeds the cluster, so these run in order.
@@ -10,7 +14,7 @@ const PROJECTS = {
     { name: "empty", testMatch: BEFORE_DEMO, use: { demo: false } },
     { name: "demo", testIgnore: [...BEFORE_DEMO, "owner.spec.js"] },
   ],
-  hosts: [{ name: "hosts", testMatch: "owner.spec.js", use: { demo: false } }],
+  hosts: [{ name: DEVICE, testMatch: "owner.spec.js", use: { demo: false, ...DEVICES[DEVICE] } }],
 };
 
 export default defineConfig({

@@ -3,7 +3,8 @@
 #
 #   run.sh BINARY [PLAYWRIGHT_ARGUMENT…]
 #
-# With STEAD_BROWSER_LAB=hosts, it runs specs/owner.spec.js on the simulated hosts of hosts.sh instead.
+# With STEAD_BROWSER_LAB=hosts, it runs specs/owner.spec.js on the simulated hosts of hosts.sh instead. STEAD_BROWSER_DEVICE=phone
+# then does its tasks on a phone with the dark theme.
 set -euo pipefail
 binary=$(realpath "${1:?usage: run.sh BINARY [PLAYWRIGHT_ARGUMENT…]}")
 shift

@@ -15,31 +15,41 @@ pub(crate) fn run(interpreter: &str, arguments: &[&str]) {
 }
 
 /// Runs the specs that `arguments` select. The script records its own skips.
-fn playwright(lab: &str, output: &str, arguments: &[&str]) {
-    let lab = format!("STEAD_BROWSER_LAB={lab}");
+fn playwright(environment: &[&str], output: &str, arguments: &[&str]) {
     let output = format!("--output={}/browser/{output}", env!("CARGO_TARGET_TMPDIR"));
     run(
         "env",
-        &[&[lab.as_str(), "bash", "tests/browser/run.sh", STEAD, &output], arguments].concat(),
+        &[environment, &["bash", "tests/browser/run.sh", STEAD, &output], arguments].concat(),
     );
 }
 
 #[test]
 fn browser_journey() {
-    playwright("cluster", "journey", &["specs/journey.spec.js"]);
+    playwright(&[], "journey", &["specs/journey.spec.js"]);
 }
 
 #[test]
 fn browser_specs() {
-    playwright("cluster", "specs", &["--grep-invert=journey.spec.js"]);
+    playwright(&[], "specs", &["--grep-invert=journey.spec.js"]);
+}
+
+fn owner_tasks(device: &str) {
+    let has_programs = ["curl", "git", "jq", "openssl", "runc"].into_iter().all(require_program);
+    let is_installed = |name| stead_testkit::conda_program(name).is_some();
+    if has_programs && is_installed("pebble") && is_installed("buildkitd") {
+        let setting = format!("STEAD_BROWSER_DEVICE={device}");
+        playwright(&["STEAD_BROWSER_LAB=hosts", &setting], device, &[]);
+    }
 }
 
 #[test]
 fn browser_owner_tasks() {
-    let has_programs = ["curl", "git", "openssl"].into_iter().all(require_program);
-    if has_programs && stead_testkit::conda_program("pebble").is_some() {
-        playwright("hosts", "owner", &[]);
-    }
+    owner_tasks("desktop");
+}
+
+#[test]
+fn browser_owner_tasks_on_a_phone() {
+    owner_tasks("phone");
 }
 
 fn check_release(version: &str) {
@@ -90,6 +100,16 @@ fn catalog_dumps_can_be_imported() {
 #[test]
 fn catalog_media_is_backed_up_only_on_request() {
     catalog("media");
+}
+
+#[test]
+fn catalog_apps_get_no_needless_warning() {
+    catalog("quiet-entries");
+}
+
+#[test]
+fn catalog_of_usual_files_warns_once_and_names_restarts() {
+    catalog("quiet-files");
 }
 
 #[test]

@@ -5,14 +5,17 @@
 //   bash hosts.sh exec /tmp/hosts npx playwright test --grep newcomer
 
 import { spawn } from "node:child_process";
+import { randomBytes } from "node:crypto";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 
 import { expect, test } from "../fixtures.js";
 import { run } from "../support/cluster.js";
-import { open, ready } from "../support/crawl.js";
+import { crawl, open, ready } from "../support/crawl.js";
 import { startReceiver } from "../support/receiver.js";
 import { startRegistry } from "../support/registry.js";
+import { routeOf } from "../support/routes.js";
 import { accept, check, confirmRisks, download, PASSWORD, settled } from "../support/steps.js";
+import { jargon } from "../support/words.js";
 
 const DIR = process.env.STEAD_CLUSTER_DIR;
 const SESSION = `${DIR}/session.json`;
@@ -60,13 +63,14 @@ test.use({
   storageState: ({}, use) => use(existsSync(SESSION) ? SESSION : undefined),
 });
 
-let page, registry;
+let page, registry, privateRegistry;
 test.beforeAll(async () => {
   registry = await startRegistry(OUTSIDE);
   registry.push("1.0");
   registry.load(`${DIR}/ntfy.tar`);
+  privateRegistry = await startRegistry(OUTSIDE, { port: 5056, login: "anna:tulip" });
 });
-test.afterAll(() => registry.close());
+test.afterAll(() => [registry, privateRegistry].forEach((it) => it.close()));
 test.beforeEach(({ page: opened }) => (page = opened));
 test.afterEach(({ context }) => context.storageState({ path: SESSION }));
 
@@ -80,18 +84,48 @@ const confirmed = (control) => control.click().then(() => page.locator("#confirm
 const tab = (name) => follow(link(name, header()));
 const hasState = (state) => expect(header().locator(".badge")).toHaveText(state, SLOW);
 
+/** Checks the layout, the accessibility and the words of the open page. */
+async function inspect(name) {
+  expect.soft(await jargon(page), `words of ${name}`).toEqual([]);
+  await check(page, name);
+}
+
+/** Checks the words of the lists that show an app, and of each page that its own page leads to. Ends on its own page. */
+async function readPagesOf(app) {
+  const [home, read] = [`/ui/projects/${app}@default`, []];
+  const keyOf = (url) => (url.startsWith(home) ? routeOf(url) : undefined);
+  for await (const url of crawl(page, ["/ui/", "/ui/jobs", "/ui/alerts", "/ui/updates", home], keyOf)) {
+    expect.soft(await jargon(page), `words of ${url}`).toEqual([]);
+    read.push(url);
+  }
+  expect(read).toEqual(expect.arrayContaining([`${home}/settings`, `${home}/events`]));
+  await open(page, home);
+}
+
+/** Follows a link of the menu, which a phone hides behind a button. */
+async function menu(name) {
+  if (await button("Menu").isVisible()) await button("Menu").click();
+  const entry = page.locator("#menu a").filter({ hasText: name });
+  if (await entry.isHidden()) await page.locator("#menu summary").click();
+  await follow(entry);
+}
+
 /** Opens the overview, and follows the links with these names. */
 async function go(...names) {
   await open(page, "/ui/");
-  for (const [index, name] of names.entries()) await follow(link(name, index === 0 ? page : main()));
+  if (names.length > 0 && (await page.locator("#menu a").filter({ hasText: names[0] }).count())) await menu(names.shift());
+  for (const name of names) await follow(link(name));
 }
 
 const apply = () => confirmRisks(page).then(follow).then(() => settled(page));
 
-async function planAndApply(name) {
-  await button("Plan").click();
+/** Asks for a plan with `control`, and applies it. The plan must have the `text`, and no warning. */
+async function planAndApply(name, text, control = button("Plan")) {
+  await control.click();
   await expect(button("Apply")).toBeVisible();
-  await check(page, name);
+  expect.soft(await main().textContent()).toMatch(text);
+  expect.soft(await main().textContent()).not.toMatch(/\d warning/);
+  await inspect(name);
   await apply();
 }
 
@@ -110,7 +144,7 @@ async function setGreeting(value) {
   await button("Show and edit GREETING").click();
   await expect(page.getByLabel("Value of GREETING")).not.toHaveValue("");
   await page.getByLabel("Value of GREETING").fill(value);
-  await planAndApply("environment");
+  await planAndApply("environment", "Service web update, restarts");
 }
 
 async function writeOrder(text) {
@@ -119,6 +153,22 @@ async function writeOrder(text) {
   await expect(page.locator(".terminal-rows")).toContainText("#");
   await page.keyboard.type(`echo ${text} >/orders/1.txt\n`);
   await served("store", "orders/1.txt").toBe(text);
+}
+
+/** Serves a new repository during a test. `commit(message, files)` also pushes. */
+async function repository(name, cleanup) {
+  const [url, work] = [`git://${OUTSIDE}/${name}.git`, `${DIR}/${name}`];
+  const daemon = spawn("git", ["daemon", "--reuseaddr", "--export-all", "--enable=receive-pack", `--base-path=${DIR}`], { stdio: "ignore" });
+  cleanup(() => daemon.kill());
+  const git = (...words) => run("git", ["-C", work, "-c", "user.name=Anna", "-c", "user.email=anna@example.com", ...words]);
+  await run("git", ["init", "-b", "main", work]);
+  await git("init", "-b", "main", "--bare", `${work}.git`);
+  await expect(() => git("ls-remote", url)).toPass(SLOW);
+  const commit = async (message, files) => {
+    for (const [path, text] of Object.entries(files)) writeFileSync(`${work}/${path}`, text);
+    for (const words of [["add", "."], ["commit", "-m", message], ["push", url, "main"]]) await git(...words);
+  };
+  return { url, commit };
 }
 
 test(`a newcomer has a catalog app on HTTPS with a tested backup after at most ${MAX_CLICKS} clicks`, async ({ context }) => {
@@ -136,38 +186,40 @@ test(`a newcomer has a catalog app on HTTPS with a tested backup after at most $
   await type("Name", "owner");
   await page.keyboard.press("Tab");
   await type("Password", PASSWORD);
-  await check(page, "welcome");
+  await inspect("welcome");
   await follow(button("Create account"));
-  await check(page, "first-overview");
+  await inspect("first-overview");
   await follow(link("Catalog"));
-  await check(page, "catalog");
+  await inspect("catalog");
   await follow(link("ntfy"));
   await expect(page.getByLabel("Domain")).toHaveValue("ntfy.example.com");
-  await check(page, "install");
+  await inspect("install");
   await follow(button("Install"));
   await served("ntfy", "v1/health").toBe('{"healthy":true}');
   await hasState("Healthy");
-  await check(page, "installed");
+  await inspect("installed");
 
-  await follow(link("Overview", page));
+  await follow(link("stead", page));
   await follow(link("Set up backups"));
-  await check(page, "backup-form");
+  await inspect("backup-form");
   await follow(link("Directory"));
   await type("Directory", "/srv/backups");
   await button("Test and continue").click();
   expect(await download(page, "Download")).toContain(await page.locator("#recovery-key code").textContent());
-  await check(page, "recovery-key");
+  await inspect("recovery-key");
   await follow(button("I saved the key: turn on backups"));
   await button("Back up and test a restore").click();
   await expect(main()).toContainText(/Restored and verified.*[1-9]\d* files/, SLOW);
-  await check(page, "tested");
+  await inspect("tested");
   const clicks = await page.evaluate(() => Number(sessionStorage.clicks));
   console.log(`${clicks} clicks`);
   expect(clicks).toBeLessThanOrEqual(MAX_CLICKS);
 });
 
 test("logs in to the catalog app with the password that its page shows", async () => {
-  await go("ntfy");
+  await readPagesOf("ntfy");
+  await expect(link("Open", header())).toBeInViewport();
+  await expect(link("Open", header())).toHaveAttribute("href", /^https:\/\/ntfy.example.com\/?$/);
   await button("Show password").click();
   const authorization = `Basic ${btoa(`admin:${await page.locator("#credentials code").last().textContent()}`)}`;
   expect(await visit("ntfy", "news", { method: "POST", body: "hello" })).toBe("403");
@@ -176,14 +228,14 @@ test("logs in to the catalog app with the password that its page shows", async (
 
 test("pastes a Compose file, and gives it a domain", async () => {
   await go("Add an app");
-  await check(page, "add");
+  await inspect("add");
   await follow(link("Compose file"));
   await page.getByRole("textbox", { name: "Compose file" }).fill(SHOP);
   await page.getByText("Paste a .env file").click();
   await page.getByLabel("Values of .env").fill("GREETING=Hello");
   await page.getByLabel("App name").fill("shop");
   await page.getByLabel("Domain").fill("shop.example.com");
-  await planAndApply("paste");
+  await planAndApply("paste", "Service web add");
   await served("shop").toBe("Hello, visitor");
 });
 
@@ -192,10 +244,9 @@ test("changes the domain", async () => {
   await go("shop", "Domains");
   await button("Add a domain").click();
   await dialog().getByLabel("Domain").fill("store.example.com");
-  await button("Plan").click();
-  await apply();
+  await planAndApply("add-domain", "Service web update, no restart");
   await expect(row("store")).toContainText(/Points here.*Valid/);
-  await check(page, "domains");
+  await inspect("domains");
   await button("Remove", row("shop")).click();
   await apply();
   await served("shop").toMatch(/^404$|TLS|CERT/);
@@ -209,7 +260,7 @@ test("edits a value and the Compose file", async () => {
   const source = page.getByRole("textbox", { name: "Compose file" });
   await expect(source).toHaveValue(SHOP);
   await source.fill(SHOP.replace("visitor", "customer"));
-  await planAndApply("compose");
+  await planAndApply("compose", "Service web update, restarts");
   await served("store").toBe("Welcome, customer");
 });
 
@@ -217,43 +268,83 @@ test("sees why the app is down, and rolls its text and values back", async () =>
   await setGreeting("wrong");
   await go();
   await expect(page.locator("#verdict")).toContainText(/shop.*code 3.*cannot read the greeting/s, SLOW);
-  await check(page, "down");
-  await go("shop");
-  await check(page, "down-project");
+  await inspect("down");
+  await readPagesOf("shop");
+  await inspect("down-app");
+  await follow(link("Events"));
+  await inspect("events");
   await tab("History");
-  await check(page, "history");
-  await button("Undo to here", page.locator("#version-3")).click();
-  await apply();
+  await inspect("history");
+  await planAndApply("roll-back", "Return shop to version 3", button("Undo to here", page.locator("#version-3")));
   await served("store").toBe("Hello, visitor");
   await hasState("Healthy");
+});
+
+test("turns the login of a domain on and off", async () => {
+  const login = page.getByRole("switch", { name: "Login for store.example.com" });
+  const protection = page.getByRole("cell").filter({ has: login }).locator(".badge");
+  await go("shop", "Domains");
+  await expect(protection).toHaveText("Public");
+  await planAndApply("login-on", "turns the stead login on", login);
+  await expect(login).toBeChecked();
+  await expect(protection).toHaveText("Login");
+  await served("store", "", { redirect: "manual" }).toMatch(/^(30.|401)$/);
+  await planAndApply("login-off", "Confirm 1 risk", login);
+  await served("store").toBe("Hello, visitor");
 });
 
 test("reads the logs, opens a shell and browses a volume", async () => {
   await go("shop", "Logs");
   await expect(page.locator(".log-row")).toContainText(["opening", "low stock", "open"]);
   await expect(page.locator(".log-stderr").last()).toHaveAttribute("data-time", /\d\d:\d\d:\d\d/);
-  await check(page, "logs");
+  await inspect("logs");
   await writeOrder("tea");
-  await check(page, "shell");
+  await inspect("shell");
   await go("shop", "Data", "shop_orders");
   expect(await download(page, "1.txt")).toBe("tea\n");
-  await check(page, "files");
+  await inspect("files");
+});
+
+test("uploads a file to a volume, and replaces it only on request", async ({ faults }) => {
+  faults.allow(/status of 4\d\d.*files\/upload/);
+  const upload = async (buffer) => {
+    await button("Upload a file").click();
+    await dialog().getByLabel(/^File/).setInputFiles({ name: "menü 1.bin", mimeType: "application/octet-stream", buffer });
+    await button("Upload").click();
+  };
+  // The file is sent in three parts.
+  const bytes = randomBytes(2_200_000);
+  await go("shop", "Data", "shop_orders");
+  await upload(bytes);
+  await expect(link("menü 1.bin")).toBeVisible();
+  await ready(page);
+  await upload(Buffer.from("soup"));
+  await expect(dialog()).toContainText("exists");
+  await inspect("upload");
+  const response = await fetch("https://store.example.com/orders/menü 1.bin");
+  expect(bytes.equals(Buffer.from(await response.arrayBuffer()))).toBe(true);
+  await page.getByLabel("Replace a file").check();
+  await follow(button("Upload"));
+  await served("store", "orders/menü 1.bin").toBe("soup");
+  await go("Trash");
+  await expect(main()).toContainText("shop_orders");
+  await inspect("trash");
 });
 
 test("backs up now, and restores", async () => {
   await go("shop", "Data");
   await button("Back up now").click();
   await expect(link("Browse the backup")).toBeVisible(SLOW);
-  await check(page, "data");
+  await inspect("data");
   await writeOrder("mistake");
   await go("shop", "Data", "Browse the backup", "Restore this volume");
   await button("Show the plan").click();
   await expect(button("Restore shop_orders")).toBeVisible();
-  await check(page, "restore");
+  await inspect("restore");
   await confirmed(button("Restore shop_orders"));
   await expect(page.getByRole("group", { name: "History" }).getByRole("row").nth(1)).toContainText(/Restore.*Succeeded/, SLOW);
   await served("store", "orders/1.txt").toBe("tea");
-  await check(page, "backups");
+  await inspect("backups");
 });
 
 test("updates the image to a newer tag", async () => {
@@ -263,13 +354,24 @@ test("updates the image to a newer tag", async () => {
   await hasState("Healthy");
   await button("Check for updates").click();
   await expect(button("Update to 2.0")).toBeVisible();
-  await check(page, "update");
+  await inspect("update");
   await confirmed(button("Update to 2.0"));
   await expect(page.locator("#last-update")).toContainText("Applied", SLOW);
   await served("store", "orders/1.txt").toBe("tea");
   expect(Number(await visit("store", "build"))).toBeGreaterThan(build);
   await tab("Compose");
   await expect(page.getByRole("textbox", { name: "Compose file" })).toHaveValue(SHOP.replace("notes:1.0", "notes:2.0"));
+});
+
+test("undoes the update, with its data", async () => {
+  const build = Number(await visit("store", "build"));
+  await writeOrder("migrated");
+  await readPagesOf("shop");
+  await planAndApply("undo-update", "Newer data is lost", button("Undo the update"));
+  await served("store", "orders/1.txt").toBe("tea");
+  expect(Number(await visit("store", "build"))).toBeLessThan(build);
+  await hasState("Healthy");
+  await expect(button("Undo the update")).toBeHidden();
 });
 
 test("restarts the app without a crash, and stops it", async () => {
@@ -283,37 +385,90 @@ test("restarts the app without a crash, and stops it", async () => {
   await confirmed(button("Stop"));
   await expect(page.locator("#services .badge")).toHaveText(["Stopped", "Stopped"]);
   await served("store").toMatch(/^404$|^503$|TLS|CERT/);
-  await check(page, "stopped");
+  await inspect("stopped");
+  await readPagesOf("shop");
+});
+
+test("is led from a private image to the registry's login, runs the image, and deletes the app", async ({ faults }) => {
+  faults.allow(/status of 4\d\d.*images\/logins/);
+  const web = { image: privateRegistry.image, command: "/busybox httpd -f -h /etc", hostname: "diary", stop_signal: "SIGKILL", expose: [80] };
+  const add = async () => {
+    await go("Add an app", "Compose file");
+    await page.getByRole("textbox", { name: "Compose file" }).fill(JSON.stringify({ services: { web } }));
+    await page.getByLabel("App name").fill("diary");
+    await page.getByLabel("Domain").fill("diary.example.com");
+    await button("Plan").click();
+    await apply();
+  };
+  await add();
+  await expect(main()).toContainText("refuses access");
+  await inspect("private-image");
+  await follow(link("Registry logins"));
+  await button("Add a login").click();
+  await dialog().getByLabel(/^Registry/).fill(privateRegistry.image.split("/")[0]);
+  await page.getByLabel("User name").fill("anna");
+  await page.getByLabel("Password or token").fill("rose");
+  await button("Save").click();
+  await expect(dialog()).toContainText(/refuse|reject/);
+  await inspect("wrong-login");
+  await page.getByLabel("Password or token").fill("tulip");
+  await button("Save").click();
+  await expect(page.getByRole("row", { name: OUTSIDE })).toContainText("anna");
+  await inspect("logins");
+  await add();
+  await served("diary", "hostname").toBe("diary");
+  await tab("Settings");
+  await inspect("settings");
+  await button("Delete").click();
+  await follow(button("Delete", dialog()));
+  await served("diary", "hostname").toMatch(/^404$|^503$|TLS|CERT/);
+});
+
+test("deploys a repository that has only a Dockerfile", async ({ cleanup }) => {
+  registry.load(`${DIR}/buildkit.tar`);
+  const { url, commit } = await repository("blog", cleanup);
+  const Dockerfile = `FROM ${IMAGE}
+COPY index.html /www/
+EXPOSE 3000
+STOPSIGNAL SIGKILL
+CMD ["/busybox", "httpd", "-f", "-p", "3000", "-h", "/www"]
+`;
+  await commit("First post", { Dockerfile, "index.html": "First post" });
+  await go("Add an app", "Git repository");
+  await page.getByLabel("Repository URL").fill(url);
+  await page.getByLabel("Domain").fill("blog.example.com");
+  await page.getByText("Only a Dockerfile?").click();
+  await page.getByLabel("Folders to keep").fill("/drafts");
+  await inspect("dockerfile-form");
+  await follow(button("Add and deploy"));
+  await served("blog").toBe("First post");
+  await readPagesOf("blog");
+  await hasState("Healthy");
+  await inspect("dockerfile-app");
+  await tab("Data");
+  await expect(link("blog_drafts")).toBeVisible();
 });
 
 test("sets up alerts, deploys on a push, and is told of a broken push that leaves the site up", async ({ cleanup }) => {
   const receiver = await startReceiver(cleanup, OUTSIDE);
   await go("Set up alerts", "Webhook");
   await page.getByLabel("Webhook URL").fill(`${receiver.url}/hook`);
-  await check(page, "alert-form");
+  await inspect("alert-form");
   await follow(button("Test and save"));
   expect(receiver.requests[0]).toContain("POST /hook");
 
-  const [url, work] = [`git://${OUTSIDE}/site.git`, `${DIR}/site`];
-  const daemon = spawn("git", ["daemon", "--reuseaddr", "--export-all", "--enable=receive-pack", `--base-path=${DIR}`], { stdio: "ignore" });
-  cleanup(() => daemon.kill());
-  const git = (...words) => run("git", ["-C", work, "-c", "user.name=Anna", "-c", "user.email=anna@example.com", ...words]);
-  const push = async (text, image = IMAGE) => {
+  const { url, commit } = await repository("site", cleanup);
+  const push = (text, image = IMAGE) => {
     const web = { image, command: "/busybox httpd -f -h /www", stop_signal: "SIGKILL", expose: [80], volumes: [".:/www:ro"] };
-    writeFileSync(`${work}/compose.yaml`, JSON.stringify({ services: { web } }));
-    writeFileSync(`${work}/index.html`, text);
-    for (const words of [["add", "."], ["commit", "-m", text], ["push", url, "main"]]) await git(...words);
+    return commit(text, { "compose.yaml": JSON.stringify({ services: { web } }), "index.html": text });
   };
-  await run("git", ["init", "-b", "main", work]);
-  await git("init", "-b", "main", "--bare", `${work}.git`);
-  await expect(() => git("ls-remote", url)).toPass(SLOW);
   await push("First page");
   await go("Add an app", "Git repository");
   await page.getByLabel("Repository URL").fill(url);
   await page.getByLabel("Domain").fill("site.example.com");
   await page.getByText("More options").click();
   await page.getByLabel("Seconds between checks").fill("5");
-  await check(page, "git-form");
+  await inspect("git-form");
   await follow(button("Add and deploy"));
   await served("site").toBe("First page");
   await push("Second page");
@@ -325,7 +480,11 @@ test("sets up alerts, deploys on a push, and is told of a broken push that leave
   };
   await expect.poll(alerts, SLOW).toMatch(/deployment-failed.*site|site.*deployment-failed/);
   await expect(main()).toContainText("Nothing was changed");
-  await check(page, "git");
+  await inspect("git");
+  expect(receiver.requests.at(-1)).toContain("https://stead.example.com/ui/");
+  await readPagesOf("site");
+  await go("Alerts");
+  await inspect("alerts");
 });
 
 test("adds a second person, who can look but not change", async ({ browser, cleanup }) => {
@@ -334,16 +493,20 @@ test("adds a second person, who can look but not change", async ({ browser, clea
   await page.getByRole("radio", { name: "Viewer" }).check();
   await button("Create link").click();
   const invitation = await page.locator("#new-link code").textContent();
-  await check(page, "people");
+  await inspect("people");
   const guest = await browser.newPage({ storageState: { cookies: [], origins: [] } });
   cleanup(() => guest.close());
   await accept(guest, invitation, "anna");
   await link("shop", guest).click();
   await expect(button("Start", guest)).toBeDisabled();
+  expect.soft(await jargon(guest)).toEqual([]);
+  for (const url of await guest.locator("#menu a, .tabs a").evaluateAll((all) => all.map((it) => it.href))) {
+    expect.soft((await guest.goto(url)).status(), url).toBe(200);
+  }
   await expect(page.getByRole("row", { name: "anna" })).toContainText("Viewer");
   await go("Audit");
   await expect(page.getByRole("row", { name: /Stop.*shop/ })).toContainText("owner");
-  await check(page, "audit");
+  await inspect("audit");
 });
 
 test("adds a node", async ({ faults }) => {
@@ -365,5 +528,7 @@ test("starts the stopped app after a garbage collection, with its data", async (
   await served("store").toBe("Hello, visitor");
   await hasState("Healthy");
   await go();
-  await check(page, "overview");
+  await inspect("overview");
+  await menu("Apps");
+  await inspect("apps");
 });

@@ -4,7 +4,7 @@ import axe from "axe-core";
 
 import { routeOf } from "./routes.js";
 
-const PHONE = { width: 360, height: 740 };
+export const PHONE = { width: 360, height: 740 };
 
 /** Waits until the page's widgets have been mounted, and have loaded their first content. */
 export async function ready(page) {
@@ -81,7 +81,7 @@ export async function violations(page) {
     };
     await check(document);
     // Rows of a table have one dialog each.
-    const dialogs = new Map([...document.querySelectorAll("main dialog")].map((it) => [it.querySelector("button:not([type])")?.textContent, it]));
+    const dialogs = new Map([...document.querySelectorAll("main dialog:not([open])")].map((it) => [it.querySelector("button:not([type])")?.textContent, it]));
     for (const dialog of dialogs.values()) {
       dialog.showModal();
       await check(dialog);

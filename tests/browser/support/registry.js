@@ -5,11 +5,13 @@ import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 
-const PORT = 5055;
 const OCI = "application/vnd.oci.image";
 
-/** Starts the registry. `push(tag)` gives a tag a new image with busybox, and `load(path)` adds the image of an archive. */
-export async function startRegistry(address = "127.0.0.1") {
+/**
+ * Starts the registry. `push(tag)` gives a tag a new image with busybox, and `load(path)` adds the image of an archive.
+ * With a `login` of the form user:password, the registry is private.
+ */
+export async function startRegistry(address = "127.0.0.1", { port = 5055, login = "" } = {}) {
   const objects = new Map();
   const store = (mediaType, body) => {
     const digest = `sha256:${createHash("sha256").update(body).digest("hex")}`;
@@ -38,6 +40,9 @@ export async function startRegistry(address = "127.0.0.1") {
   };
   push();
   const server = createServer((request, response) => {
+    if (login && request.headers.authorization !== `Basic ${btoa(login)}`) {
+      return response.writeHead(401, { "www-authenticate": 'Basic realm="test"' }).end();
+    }
     const tags = [...objects.keys()].filter((key) => !key.includes(":"));
     if (request.url.includes("/tags/list")) return response.end(JSON.stringify({ name: "notes", tags }));
     const found = objects.get(request.url.split("/").pop());
@@ -46,6 +51,6 @@ export async function startRegistry(address = "127.0.0.1") {
     response.writeHead(200, { "content-type": mediaType, "content-length": Buffer.byteLength(body), "docker-content-digest": digest });
     response.end(body);
   });
-  await once(server.listen(PORT, address), "listening");
-  return { image: `${address}:${PORT}/notes:latest`, push, load, close: () => server.close().closeAllConnections() };
+  await once(server.listen(port, address), "listening");
+  return { image: `${address}:${port}/notes:latest`, push, load, close: () => server.close().closeAllConnections() };
 }

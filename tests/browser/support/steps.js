@@ -13,12 +13,17 @@ const VIEWS = [["phone", 360, "light"], ["dark", 1280, "dark"], ["light", 1280, 
 export async function check(page, name) {
   expect.soft([...(await violations(page)), ...(await overflowOnPhone(page))], name ?? page.url()).toEqual([]);
   const directory = process.env.STEAD_SCREENSHOTS;
-  for (const [view, width, colorScheme] of directory && name ? VIEWS : []) {
+  if (!directory || !name) return;
+  const viewport = page.viewportSize();
+  const isDark = await page.evaluate(() => matchMedia("(prefers-color-scheme: dark)").matches);
+  for (const [view, width, colorScheme] of VIEWS) {
     await page.setViewportSize({ width, height: 800 });
     await page.emulateMedia({ colorScheme });
     await page.evaluate(() => scrollTo(0, 0));
     await page.screenshot({ path: `${directory}/${name}-${view}.png`, fullPage: true, animations: "disabled" });
   }
+  await page.setViewportSize(viewport);
+  await page.emulateMedia({ colorScheme: isDark ? "dark" : "light" });
 }
 
 /** Waits for a plan, confirms its risks, and returns its button. */
