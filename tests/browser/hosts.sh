@@ -12,7 +12,7 @@ set -euo pipefail
 here=$(dirname "$(realpath "$0")")
 action=$1 dir=$(realpath -m "$2")
 shift 2
-outside=203.0.113.1
+outside=203.0.113.1 hub=index.docker.io
 # shellcheck source-path=SCRIPTDIR source=support/namespaces.sh
 . "$here/support/namespaces.sh"
 
@@ -38,13 +38,13 @@ add_host() {
   ip link add "$1" up master wire type veth peer name eth0 netns $!
   on "$1" "ip link set lo up; ip link set eth0 up; ip address add $2/24 dev eth0; ip route add default via $outside"
   cp "$dir/resolv.conf" "$dir/$1/etc"
-  install -D -m 644 "$dir/root.pem" "$dir/$1/etc/ssl/certs/ca-certificates.crt"
+  cat "$dir"/{root,listener}.pem | install -D -m 644 /dev/stdin "$dir/$1/etc/ssl/certs/ca-certificates.crt"
 }
 
 # start_pebble DIRECTORY_OF_ITS_PROGRAMS
 start_pebble() {
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble -keyout listener.key -out listener.pem \
-    -addext "subjectAltName=IP:$outside" -addext basicConstraints=CA:FALSE
+    -addext "subjectAltName=IP:$outside,DNS:$hub" -addext basicConstraints=CA:FALSE
   cat >pebble.json <<END
 {"pebble": {"listenAddress": "$outside:14000", "managementListenAddress": "$outside:15000", "httpPort": 80, "tlsPort": 443,
   "certificate": "listener.pem", "privateKey": "listener.key", "keyAlgorithm": "ecdsa",
@@ -56,6 +56,8 @@ END
   for name in stead ntfy shop store site diary blog; do
     eventually curl -f -d "{\"host\": \"$name.example.com\", \"addresses\": [\"203.0.113.10\"]}" http://$outside:8055/add-a
   done
+  # The spec's registry stands in for Docker Hub. A mirror cannot tell that a version is the newest.
+  curl -f -d "{\"host\": \"$hub\", \"addresses\": [\"$outside\"]}" http://$outside:8055/add-a
 }
 
 init() {
@@ -98,7 +100,7 @@ up() {
   eventually test -e "$dir/ready"
   ln "$1" "$dir/atlas/bin/stead" 2>/dev/null || cp "$1" "$dir/atlas/bin/stead"
   cp "$dir/listener.pem" "$dir/atlas/etc"
-  # The only configuration replaces Let's Encrypt, public DNS and Docker Hub, and lets a stopped app age within seconds.
+  # The only configuration replaces Let's Encrypt and public DNS, allows the spec's registries, and lets a stopped app age within seconds.
   install -D -m 644 /dev/stdin "$dir/atlas/etc/stead/internet.hcl" <<END
 ingress {
   acme {
@@ -112,7 +114,6 @@ server {
   job_gc_threshold = "1s"
 }
 client {
-  registry_mirrors    = ["http://$outside:5055"]
   insecure_registries = ["http://$outside:5055", "http://$outside:5056"]
 }
 END

@@ -63,14 +63,16 @@ test.use({
   storageState: ({}, use) => use(existsSync(SESSION) ? SESSION : undefined),
 });
 
-let page, registry, privateRegistry;
+let page, hub, registry, privateRegistry;
 test.beforeAll(async () => {
   registry = await startRegistry(OUTSIDE);
   registry.push("1.0");
-  registry.load(`${DIR}/ntfy.tar`);
+  const [key, cert] = ["key", "pem"].map((it) => readFileSync(`${DIR}/listener.${it}`));
+  hub = await startRegistry(OUTSIDE, { port: 443, tls: { key, cert } });
+  hub.load(`${DIR}/ntfy.tar`);
   privateRegistry = await startRegistry(OUTSIDE, { port: 5056, login: "anna:tulip" });
 });
-test.afterAll(() => [registry, privateRegistry].forEach((it) => it.close()));
+test.afterAll(() => [hub, registry, privateRegistry].forEach((it) => it.close()));
 test.beforeEach(({ page: opened }) => (page = opened));
 test.afterEach(({ context }) => context.storageState({ path: SESSION }));
 
@@ -425,7 +427,7 @@ test("is led from a private image to the registry's login, runs the image, and d
 });
 
 test("deploys a repository that has only a Dockerfile", async ({ cleanup }) => {
-  registry.load(`${DIR}/buildkit.tar`);
+  hub.load(`${DIR}/buildkit.tar`);
   const { url, commit } = await repository("blog", cleanup);
   const Dockerfile = `FROM ${IMAGE}
 COPY index.html /www/

@@ -3,15 +3,16 @@
 import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { once } from "node:events";
-import { createServer } from "node:http";
+import http from "node:http";
+import https from "node:https";
 
 const OCI = "application/vnd.oci.image";
 
 /**
  * Starts the registry. `push(tag)` gives a tag a new image with busybox, and `load(path)` adds the image of an archive.
- * With a `login` of the form user:password, the registry is private.
+ * With a `login` of the form user:password, the registry is private. `tls` has a key and a certificate.
  */
-export async function startRegistry(address = "127.0.0.1", { port = 5055, login = "" } = {}) {
+export async function startRegistry(address = "127.0.0.1", { port = 5055, login = "", tls = null } = {}) {
   const objects = new Map();
   const store = (mediaType, body) => {
     const digest = `sha256:${createHash("sha256").update(body).digest("hex")}`;
@@ -39,7 +40,7 @@ export async function startRegistry(address = "127.0.0.1", { port = 5055, login 
     publish(RepoTags[0].split(":").pop(), read(Config), Layers.map((name) => store(layer.mediaType, read(name))));
   };
   push();
-  const server = createServer((request, response) => {
+  const server = (tls ? https : http).createServer({ ...tls }, (request, response) => {
     if (login && request.headers.authorization !== `Basic ${btoa(login)}`) {
       return response.writeHead(401, { "www-authenticate": 'Basic realm="test"' }).end();
     }

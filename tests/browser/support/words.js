@@ -1,7 +1,7 @@
 // Finds the words that the owner of an app should never have to read.
 
 const JARGON = [
-  /\b(jobs?(?! files?\b)|tasks?|alloc(ation)?s?|eval(uation)?s?|projects?|scheduler|MHz)\b/i,
+  /\b((?<!Nomad )jobs?(?! files?\b)|tasks?|alloc(ation)?s?|eval(uation)?s?|projects?|scheduler|MHz)\b/i,
   // An allocation's name, a digest, a command, and a role that is explained by its token.
   /\w\.[\w-]+\[\d+\]|sha256:|(`|[Rr]un )stead [a-z]|[Yy]our token/,
 ];
