@@ -70,7 +70,7 @@ fn button(cx: &Context, view: &View, label: &str) -> Action {
 fn row(cx: &Context, view: &View, event: &Event) -> Markup {
     let is_current = event.version == Some(view.summary.version.number);
     html! {
-        tr id={ "version-" (event.target()) } {
+        tr.project-version id={ "version-" (event.target()) } {
             td.nowrap {
                 @if let Some(number) = event.version {
                     a.row-link href={ (url(cx, "/history")) "?version=" (number) "#changes" } { "Version " (number) }
