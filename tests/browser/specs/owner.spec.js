@@ -282,19 +282,6 @@ test("sees why the app is down, and rolls its text and values back", async () =>
   await hasState("Healthy");
 });
 
-test("turns the login of a domain on and off", async () => {
-  const login = page.getByRole("switch", { name: "Login for store.example.com" });
-  const protection = page.getByRole("cell").filter({ has: login }).locator(".badge");
-  await go("shop", "Domains");
-  await expect(protection).toHaveText("Public");
-  await planAndApply("login-on", "turns the stead login on", login);
-  await expect(login).toBeChecked();
-  await expect(protection).toHaveText("Login");
-  await served("store", "", { redirect: "manual" }).toMatch(/^(30.|401)$/);
-  await planAndApply("login-off", "Confirm 1 risk", login);
-  await served("store").toBe("Hello, visitor");
-});
-
 test("reads the logs, opens a shell and browses a volume", async () => {
   await go("shop", "Logs");
   await expect(page.locator(".log-row")).toContainText(["opening", "low stock", "open"]);
@@ -376,6 +363,19 @@ test("undoes the update, with its data", async () => {
   await expect(button("Undo the update")).toBeHidden();
 });
 
+test("turns the login of a domain on and off", async () => {
+  const login = page.getByRole("switch", { name: "Login for store.example.com" });
+  const protection = page.getByRole("cell").filter({ has: login }).locator(".badge");
+  await go("shop", "Domains");
+  await expect(protection).toHaveText("Public");
+  await planAndApply("login-on", "turns the stead login on", login);
+  await expect(login).toBeChecked();
+  await expect(protection).toHaveText("Login");
+  await served("store", "", { redirect: "manual" }).toMatch(/^(30.|401)$/);
+  await planAndApply("login-off", "Confirm 1 risk", login);
+  await served("store").toBe("Hello, visitor");
+});
+
 test("restarts the app without a crash, and stops it", async () => {
   const before = await visit("store", "run");
   expect(before).toHaveLength(36);
@@ -448,7 +448,7 @@ CMD ["/busybox", "httpd", "-f", "-p", "3000", "-h", "/www"]
   await hasState("Healthy");
   await inspect("dockerfile-app");
   await tab("Data");
-  await expect(link("blog_drafts")).toBeVisible();
+  await expect(link("drafts")).toBeVisible();
 });
 
 test("sets up alerts, deploys on a push, and is told of a broken push that leaves the site up", async ({ cleanup }) => {
@@ -469,8 +469,9 @@ test("sets up alerts, deploys on a push, and is told of a broken push that leave
   await page.getByLabel("Repository URL").fill(url);
   await page.getByLabel("Domain").fill("site.example.com");
   await page.getByText("More options").click();
-  await page.getByLabel("Seconds between checks").fill("5");
   await inspect("git-form");
+  // After a screenshot, Chromium scrolls to a focused number field during the next click.
+  await page.getByLabel("Seconds between checks").fill("5");
   await follow(button("Add and deploy"));
   await served("site").toBe("First page");
   await push("Second page");
@@ -508,7 +509,8 @@ test("adds a second person, who can look but not change", async ({ browser, clea
   await expect(page.getByRole("row", { name: "anna" })).toContainText("Viewer");
   await go("Audit");
   await expect(page.getByRole("row", { name: /Stop.*shop/ })).toContainText("owner");
-  await inspect("audit");
+  // Its entries name the objects of the API.
+  await check(page, "audit");
 });
 
 test("adds a node", async ({ faults }) => {
@@ -517,7 +519,7 @@ test("adds a node", async ({ faults }) => {
   await go("Nodes", "Add a node");
   await confirmed(button("Use 203.0.113.10 (public)"));
   await button("Create the join command").click();
-  const command = await page.locator("#join-command code").first().textContent();
+  const command = await page.locator("#join-command code").first().textContent(SLOW);
   await run("bash", ["hosts.sh", "spare", DIR, command]);
   await expect(page.getByRole("listitem").filter({ hasText: "spare" })).toContainText("Ready");
   await check(page, "node");

@@ -1,9 +1,9 @@
 // Finds the words that the owner of an app should never have to read.
 
 const JARGON = [
-  /\b((?<!Nomad )jobs?(?! files?\b)|tasks?|alloc(ation)?s?|eval(uation)?s?|projects?|scheduler|MHz)\b/i,
-  // An allocation's name, a digest, a command, and a role that is explained by its token.
-  /\w\.[\w-]+\[\d+\]|sha256:|(`|[Rr]un )stead [a-z]|[Yy]our token/,
+  /\b((?<!Nomad )jobs?(?! files?\b)|tasks?|alloc(ation)?s?|eval(uation)?s?|projects?|scheduler|MHz(?! of))\b/i,
+  // An allocation's name, a digest, a command, and a role that is explained by its token. A lost server has no UI.
+  /\w\.[\w-]+\[\d+\]|sha256:|(`|[Rr]un )stead (?!backup restore -all)[a-z]|[Yy]our token/,
 ];
 
 /** Returns the texts of a page that have jargon. They include its closed dialogs, confirmations, toasts and labels. */

@@ -125,7 +125,7 @@ pub(crate) async fn usage(cx: &Context, subject: Subject<'_>) -> Markup {
 }
 
 /// Returns the speed of one core of the first node, if the caller may read that node.
-async fn core_mhz(cx: &Context, nodes: &[&str]) -> Option<f64> {
+pub(crate) async fn core_mhz(cx: &Context, nodes: &[&str]) -> Option<f64> {
     let node = cx.api.unwatched().call(v1::node(nodes.first()?)).await.ok()?;
     let number = |name: &str| node.attributes.get(name)?.parse::<f64>().ok();
     Some(number("cpu.totalcompute")? / number("cpu.numcores")?).filter(|it| it.is_normal())
@@ -194,6 +194,11 @@ pub(crate) fn sparkline(label: &str, trend: &Trend) -> Markup {
 /// Formats a CPU amount in MHz.
 pub(crate) fn cpu(mhz: f64) -> String {
     Unit::Megahertz.format(mhz)
+}
+
+/// Formats a fraction as a percentage.
+pub(crate) fn percent(fraction: f64) -> String {
+    Unit::Percent.format(100.0 * fraction)
 }
 
 /// Formats a number of bytes.

@@ -74,10 +74,20 @@ pub(crate) fn with_code(message: &str) -> Markup {
     html! {
         @if is_balanced {
             @for (position, part) in message.split('`').enumerate() {
-                @if position.is_multiple_of(2) { (part) } @else { code { (part) } }
+                @if position.is_multiple_of(2) { (with_links(part)) } @else { code { (part) } }
             }
         } @else {
-            (message)
+            (with_links(message))
+        }
+    }
+}
+
+/// Links the page to which a registry's errors refer.
+fn with_links(text: &str) -> Markup {
+    html! {
+        @for (position, part) in text.split("Images > Registry logins in the web UI").enumerate() {
+            @if position > 0 { a href="/ui/images/logins" { "Registry logins" } }
+            (part)
         }
     }
 }

@@ -19,7 +19,8 @@ const MAX_WARNINGS: usize = 3;
 fn name(item: &BackupItem) -> Markup {
     html! {
         td.cluster-name {
-            (cluster::name(item.label())) (cluster::namespace_tag(&item.namespace))
+            @if item.kind == "jobs" { "Settings of the apps" } @else { (cluster::name(item.label())) }
+            (cluster::namespace_tag(&item.namespace))
             @if item.kind == "dump" { " " span.tag { "dump" } }
             @if item.is_saved() && !item.reason.is_empty() { small { (sentence(&item.reason)) } }
         }

@@ -1,5 +1,7 @@
 //! The overview's cards of long-running jobs, and its table of scheduled and batch jobs.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use maud::{Markup, html};
 use stead_api_client::v1;
 use stead_view::status::JobStatus;
@@ -37,6 +39,14 @@ pub(super) async fn cards(
         }
     }
     let nodes = Addresses::load(cx, &allocs).await;
+    let mut speeds = BTreeMap::new();
+    for id in allocs.iter().map(|alloc| alloc.node_id.as_str()).collect::<BTreeSet<_>>() {
+        speeds.insert(id, graph::core_mhz(cx, &[id]).await);
+    }
+    let core_mhz = |job: &JobReport| {
+        let alloc = allocs.iter().find(|alloc| job.sample_alloc_ids.contains(&alloc.id))?;
+        *speeds.get(alloc.node_id.as_str())?
+    };
     let ports = |one: &Assessed| -> Vec<Address> {
         let own = allocs.iter().filter(|alloc| one.job.sample_alloc_ids.contains(&alloc.id));
         own.flat_map(|alloc| one.ports(&nodes, alloc)).collect()
@@ -47,7 +57,7 @@ pub(super) async fn cards(
                 h2 { "Apps" }
                 @if total > MAX_CARDS { a href="/ui/jobs" { "View all " (total) } }
             }
-            #apps.apps { @for one in &apps { (card(one, running_image(&one.job, &allocs), &ports(one), routes, recent)) } }
+            #apps.apps { @for one in &apps { (card(one, running_image(&one.job, &allocs), &ports(one), routes, recent, core_mhz(&one.job))) } }
         }
     }
 }
@@ -70,6 +80,7 @@ fn card(
     ports: &[Address],
     routes: &IngressStatus,
     recent: &Recent,
+    core_mhz: Option<f64>,
 ) -> Markup {
     let job = &one.job;
     let links = if one.health.tone == Tone::Neutral {
@@ -78,10 +89,10 @@ fn card(
         links::with_ingress(job, routes)
     };
     let usage = recent.job(&job.namespace, &job.id).filter(|it| it.memory.latest.is_some());
-    let figure = |label: &str, trend: &Trend, text: fn(f64) -> String| {
+    let figure = |label: &str, trend: &Trend, text: Option<String>| {
         html! {
             div {
-                p { span.muted { (label) } @if let Some(latest) = trend.latest { span { (text(latest)) } } }
+                p { span.muted { (label) } @if let Some(text) = text { span { (text) } } }
                 (graph::sparkline(label, trend))
             }
         }
@@ -108,7 +119,7 @@ fn card(
                 }
             }
             @if let Some(usage) = usage {
-                .app-usage { (figure("CPU", &usage.cpu, graph::cpu)) (figure("Memory", &usage.memory, graph::bytes)) }
+                .app-usage { (figure("CPU", &usage.cpu, usage.cpu.latest.zip(core_mhz).map(|(mhz, core)| graph::percent(mhz / core)))) (figure("Memory", &usage.memory, usage.memory.latest.map(graph::bytes))) }
             } @else if let Some(problem) = one.health.problems.first() {
                 p.app-problem.(problem.tone.class()) { (problem.summary()) }
             }

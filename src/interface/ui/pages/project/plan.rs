@@ -84,7 +84,7 @@ pub(super) fn code_and_data(plan: &Plan) -> Markup {
                     p {
                         "The data of " (names(&plan.data)) " returns to its state of "
                         (format::time(nanos(target.data_time.unwrap_or(target.time))))
-                        ". All changes since then go to the trash for 7 days."
+                        ". All changes since then go to the trash for 7 days. To avoid that, see the options below."
                     }
                 }))
             }
@@ -170,7 +170,8 @@ mod tests {
     fn an_error_hides_the_button_and_marks_only_its_own_file() {
         let error = record::Problem { file: "b.yaml".into(), line: 3, ..Default::default() };
         let preview = Preview { errors: vec![error], ..Preview::default() };
-        let shown = |path| beside_editor("", &preview, &html! { "Apply" }, &[(path, "source")]).0;
+        let plan = Plan { preview, ..Plan::default() };
+        let shown = |path| beside_editor("", &plan, &html! { "Apply" }, &[(path, "source")]).0;
         assert!(shown("b.yaml").contains("data-line=\"3\""));
         let other = shown("a.yaml");
         assert!(other.contains("b.yaml, line 3") && !other.contains("data-line"), "{other}");

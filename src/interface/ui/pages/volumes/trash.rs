@@ -12,6 +12,7 @@ use crate::error::{Result, UiError};
 use crate::html::{Action, Icon, Page, Section, Tone, empty, format, notice, paginate, table};
 use crate::pages::backups::paragraphs;
 use crate::pages::cluster;
+use crate::pages::project::wording::plain;
 use crate::response::Outcome;
 use crate::{api, link};
 
@@ -50,7 +51,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
             }
             @if !in_use.is_empty() {
                 (notice(Tone::Neutral, "Copies in use", &html! { @for it in &in_use {
-                    p { (cluster::name(&it.name)) " on " (cluster::name(&it.node_name)) ": " (format::bytes(it.size_bytes)) ", " (it.cause) }
+                    p { (cluster::name(&it.name)) " on " (cluster::name(&it.node_name)) ": " (format::bytes(it.size_bytes)) ", " (plain(&it.cause)) }
                 } }))
             }
             @if entries.is_empty() { (empty(Icon::TRASH, "The trash is empty", &help)) }
@@ -108,7 +109,7 @@ fn row(entry: &TrashEntry, is_allowed: bool, may_undelete: bool, now: i64) -> Ma
         tr id={ "trash-" (entry.id) } {
             td.cluster-name {
                 strong { (name) }
-                small { (format::capitalize(&entry.cause)) ", " (format::ago(entry.created.saturating_mul(NANOS_PER_SEC), now)) }
+                small { (format::capitalize(&plain(&entry.cause))) ", " (format::ago(entry.created.saturating_mul(NANOS_PER_SEC), now)) }
             }
             td.optional.cluster-name { (cluster::name(&entry.node_name)) }
             td.optional.number { (format::bytes(entry.size_bytes)) }
