@@ -87,7 +87,7 @@ test("a job is backed up, restored and updated, and a failure is reported", asyn
   await page.getByRole("link", { name: "Restore" }).click();
   await page.getByLabel("App or volume").selectOption({ label: "notes-data on atlas" });
   await button("Show the plan").click();
-  await expect(page.locator("#restore-plan")).toContainText(/default\/notes.*Replaces the current data/);
+  await expect(page.locator("#restore-plan")).toContainText(/Apps that restart\s*notes.*Replaces the current data/);
   await inspect("restore");
   await button("Restore notes-data").click();
   expect(await shell("/busybox cat /data/note")).toBe("changed\n");

@@ -90,7 +90,7 @@ test("the agent refuses every action", async ({ context, jobs }) => {
   // The fields of all forms, so that no action fails for its input.
   const form = {
     ...{ name: volume.Name, namespace: "default", node: alloc.NodeID, source, planned, index: "0", version: "0", current: blog.Version },
-    ...{ opened: "1", volumes: "keep", url: "http://127.0.0.1:5055", from: alloc.NodeID },
+    ...{ opened: "1", volumes: "keep", url: "http://127.0.0.1:5055", from: alloc.NodeID, registry: "127.0.0.1:5055", username: "ada" },
     ...{ group: "web", count: "1", signal: "SIGHUP", deadline: "1h", eligibility: "ineligible", role: "client" },
     ...{ type: "management", policy: "deploy", rules: 'node { policy = "read" }', plugin: "mkdir" },
     ...{ image: "localhost/none", reference: "busybox:1.35", path: "shared/smtp", item: "0", key: "a", value: "b", hidden: "" },
@@ -102,7 +102,7 @@ test("the agent refuses every action", async ({ context, jobs }) => {
     const [, target] = targets.find(([start]) => pattern.startsWith(start)) ?? [];
     const response = await post(context, `/ui/${pattern.replace("*", target)}`, form);
     const { error } = await response.json();
-    if (response.status() !== 403 || !/token does not allow|permission denied/i.test(error)) accepted.push(`${pattern}: ${response.status()} ${error}`);
+    if (response.status() !== 403 || !/needs the role Operator|permission denied/i.test(error)) accepted.push(`${pattern}: ${response.status()} ${error}`);
   }
   expect(ACTIONS.length).toBeGreaterThan(40);
   expect(accepted).toEqual([]);

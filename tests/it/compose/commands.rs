@@ -243,7 +243,8 @@ fn a_project_is_created_changed_inspected_and_removed() {
         drop(follower);
         succeeds(agent, "compose up", &["web unchanged", "internet"]);
         succeeds(agent, "compose up -dry-run -no-public 8080", &["web update"]);
-        succeeds(agent, "compose up -dry-run -force-recreate init", &["init update web unchanged"]);
+        let rows = ["init update, restarts web unchanged"];
+        succeeds(agent, "compose up -dry-run -force-recreate init", &rows);
 
         succeeds(agent, "var put nomad/jobs/shop/own a=b", &[]);
         succeeds(agent, "compose convert -o -", &["host_network = \"public\""]);

@@ -13,7 +13,7 @@ as() { STEAD_ADDR=http://127.0.0.1:4646 STEAD_TOKEN=$1 "${@:2}"; }
 configure() { printf 'plugin "docker" {\nconfig {\n%b\n}\n}\n' "$1" >"$WORK/scenario.hcl" && restart_agent TERM; }
 
 service 'cap_add: [NET_ADMIN], sysctls: [net.ipv4.ip_forward=1]'
-prints 'requests the capability NET_ADMIN' up vpn -dry-run
+prints 'gets the capability NET_ADMIN' up vpn -dry-run
 up vpn
 within vpn 'ip link set lo mtu 1500; ping -c 1 127.0.0.1'
 stead compose -p vpn run --rm -T a ip link set lo mtu 1400

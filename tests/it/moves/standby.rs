@@ -182,7 +182,7 @@ fn the_copy_of_a_lost_node_raises_an_alert_and_outlasts_its_job() {
     eventually("the alert is sent", || {
         json!(alerts_in(&receiver.requests()))
             .to_string()
-            .contains("standby copy of job app")
+            .contains("standby copy of app")
             .then_some(())
     });
     discard(&lab, &copy);
