@@ -229,8 +229,6 @@ test("a project is managed in the browser", async ({ page, context, cleanup }) =
     await button("Undo the last change").click();
     await expect(dialog).toContainText("Newer data is lost");
     await check(page, "undo");
-    // The check closes every dialog.
-    await button("Undo the last change").click();
     await apply();
     expect((await definition()).Files).toEqual({ "compose.yaml": FILE });
     await expect.poll(() => inWeb("ls", "/data")).toBe("");
