@@ -1,25 +1,46 @@
-// Regenerates the screenshots in docs/images from a seeded demo cluster, and shrinks them with pngquant.
+// Regenerates the screenshots in docs/images from a new cluster, and shrinks them with pngquant.
 //
 //   bash cluster.sh exec DIR node screenshots.js [NAME…]
 //
-// The graphs need some history, so let the cluster run for an hour first. demo/problems.sh selects
-// what the overview reports.
+// The first run adds the apps of demo/apps. The graphs need some history, so run it again after ten minutes.
 
 import { execFileSync } from "node:child_process";
-import { mkdirSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 
-import { chromium } from "@playwright/test";
+import { chromium, expect } from "@playwright/test";
 
 import { logIn } from "./fixtures.js";
 import config from "./playwright.config.js";
-import { api, secretOf } from "./support/cluster.js";
+import { api, run, secretOf, stead } from "./support/cluster.js";
 import { open } from "./support/crawl.js";
 
 const OUTPUT = new URL("../../docs/images/", import.meta.url);
 const DESKTOP = { viewport: { width: 1280, height: 800 }, deviceScaleFactor: 1.5 };
 const PHONE = { viewport: { width: 390, height: 780 }, deviceScaleFactor: 2, hasTouch: true };
 
-const alloc = (await api("/v1/job/postgres/allocations")).find((it) => it.ClientStatus === "running");
+/** The Compose file of each app. */
+const APPS = { bookmarks: "site", calendar: "site", forum: "forum", photos: "site", recipes: "site" };
+
+const demo = (path) => readFileSync(new URL(`demo/${path}`, import.meta.url), "utf8");
+
+function addApp(name, file) {
+  return api(`/v1/project/${name}`, { SetFiles: { "compose.yaml": demo(`apps/${file}.yaml`) } }, "PUT");
+}
+
+async function addApps() {
+  await run("bash", ["demo/images.sh", "busybox", "nginx", "redis"]);
+  for (const [name, file] of Object.entries(APPS)) {
+    await addApp(name, file);
+    await stead(["app", "domain", "-yes", name, `web:80=${name}.example.com`]);
+  }
+  // No proxy runs here, so the job uses the ingress.
+  await stead(["job", "run", "-"], demo("jobs/blog.hcl").replace(/tags = \[[^\]]*\]/, 'tags = ["ingress=blog.example.com"]'));
+}
+
+async function crash(page) {
+  await addApp("feeds", "crash");
+  await expect(page.locator("#verdict")).toContainText(/keeps crashing.*FATAL/s, { timeout: 120_000 });
+}
 
 async function plan(page) {
   const editor = page.getByRole("textbox", { name: "Job specification" });
@@ -32,25 +53,28 @@ async function plan(page) {
 }
 
 async function top(page) {
-  await page.getByRole("button", { name: "Connect", exact: true }).click();
+  await page.getByText("Connected to").waitFor();
   await page.keyboard.type("top\n");
   await page.getByText("Load average").waitFor();
 }
 
 const SHOTS = {
   overview: { path: "" },
-  "overview-dark": { path: "", colorScheme: "dark" },
   job: { path: "jobs/blog@default", viewport: { width: 1440, height: 1220 } },
   plan: { path: "jobs/blog@default/edit", prepare: plan },
-  logs: { path: "jobs/uptime@monitoring/logs", colorScheme: "dark" },
-  terminal: { path: `allocations/${alloc.ID}/terminal`, colorScheme: "dark", prepare: top },
-  phone: { path: "", ...PHONE },
+  logs: { path: "projects/forum@default/logs", colorScheme: "dark" },
+  terminal: { path: "projects/forum@default/shell?service=web", colorScheme: "dark", prepare: top },
+  phone: { path: "projects/forum@default", ...PHONE },
+  // Last, because the other pictures show a healthy server.
+  "overview-dark": { path: "", colorScheme: "dark", prepare: crash },
 };
 
 const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(SHOTS);
 const unknown = names.find((name) => !(name in SHOTS));
 if (unknown) throw new Error(`invalid screenshot ${unknown}: expected one of ${Object.keys(SHOTS).join(", ")}`);
 
+const exists = async (name) => (await api("/v1/projects")).some(({ Name }) => Name === name);
+if (!(await exists("forum"))) await addApps();
 await api("/v1/checklist", null, "DELETE");
 mkdirSync(OUTPUT, { recursive: true });
 const { baseURL, locale, launchOptions } = config.use;
@@ -72,4 +96,5 @@ try {
   }
 } finally {
   await browser.close();
+  if (await exists("feeds")) await api("/v1/project/feeds", null, "DELETE");
 }
