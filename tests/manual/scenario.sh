@@ -57,7 +57,7 @@ publish_nginx 1.28
 sed -i '/image:/a\    x-stead-auto-update: minor\n    x-stead-auto-update-min-age: 3d\n    x-stead-auto-update-observe: 1s' $compose
 run stead compose up
 shown guides/changes 'Update an app'
-run stead job upgrade hello
+run stead app update hello
 shown guides/changes 'See what has changed'
 shown guides/changes 'Undo an update'
 
@@ -68,13 +68,19 @@ run stead project wake hello
 sed -i '/^x-stead-sleep/d' $compose
 run stead compose up
 shown guides/ingress 'Check your domains'
-run stead project domain -detach hello web=typo.example.com
+run stead app domain -detach hello web=typo.example.com
 eventually prints 'DNS|resolve|record' run stead ingress cert list
 shown guides/troubleshooting 'The certificate is missing'
-run stead project domain -detach -remove typo.example.com hello
+run stead app domain -detach -remove typo.example.com hello
 run stead compose stop
 shown guides/troubleshooting 'A site is down'
 run stead compose start
+mkdir server1/srv/shop
+echo 'services: {web: {image: "nginx:1.27", command: [sh, -c, "echo DATABASE_URL is not set; exit 1"]}}' >server1/srv/shop/compose.yaml
+dir=/srv/shop run stead compose up || true
+eventually prints 'Exited' run stead app status shop
+shown guides/troubleshooting 'An app does not start'
+run stead app delete -yes shop
 # The other findings depend on the machine that runs the test.
 shown guides/troubleshooting 'Check the server' '[012]'
 
@@ -86,7 +92,7 @@ git clone -q --bare site www/anna/site.git
 git -C www/anna/site.git update-server-info
 shown guides/git 'Add a repository'
 run stead git remove site
-for app in site ntfy; do run stead project delete -yes -volumes $app; done
+for app in site ntfy; do run stead app delete -yes -volumes $app; done
 
 run sh -c 'stead job init; mkdir jobs; cp example.nomad.hcl jobs; printf secret >password.txt'
 shown guides/jobs 'Preview a change' 1
