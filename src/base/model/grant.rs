@@ -219,7 +219,7 @@ mod tests {
         let mut task = Task { driver, config, ..Task::default() };
         task.meta.extend(request.map(|it| (HOST_PATHS_META.to_owned(), it.to_owned())));
         let group = TaskGroup { tasks: vec![task], ..TaskGroup::default() };
-        let mut job = Job { task_groups: vec![group], ..Job::default() };
+        let mut job = Job { task_groups: vec![group].into(), ..Job::default() };
         job.meta.insert(job_meta::PROJECT_META.to_owned(), "app".to_owned());
         admit(&mut job, None, is_trusted);
         rights(&job.task_groups[0].tasks[0]).collect::<Vec<_>>().join(" ")

@@ -95,8 +95,10 @@ pub(crate) struct LocalImage {
     pub(crate) config: Vec<u8>,
     /// Base layer first, each with the blob digest from the manifest, if there is one.
     /// A missing layer is an error only if the store lacks it too.
-    pub(crate) layers: Vec<(Option<Digest>, Result<FileRange, LocalError>)>,
+    pub(crate) layers: Vec<LocalLayer>,
 }
+
+type LocalLayer = (Option<Digest>, Result<FileRange, LocalError>);
 
 /// A directory or tar archive that contains images.
 #[derive(Debug)]

@@ -376,7 +376,11 @@ impl<'a> Reporter<'a> {
         let failures: Vec<_> = state.failures().filter(|it| self.is_recent(alloc, it)).collect();
         for event in &state.events {
             if failures.iter().any(|failure| std::ptr::eq(*failure, event)) {
-                if self.print(alloc, task, &format!("{}: {}", event.kind, event.display_message)) {
+                let text = match event.kind.as_str() {
+ "Alloc Unhealthy" => "Unhealthy".to_owned(),
+ kind => format!("{kind}: {}", event.display_message),
+};
+if self.print(alloc, task, &text) {
                     self.print_log(alloc, task).await;
                 }
             } else if self.is_recent(alloc, event) && !ROUTINE_EVENTS.contains(&event.kind.as_str())

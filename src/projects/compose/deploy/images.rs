@@ -47,6 +47,13 @@ struct Deployed {
     port: Option<u16>,
 }
 
+/// The circumstances in which a project is submitted.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Submission {
+    pub(super) can_build: bool,
+    pub(super) is_new: bool,
+}
+
 /// Returns the completed project, and diagnostics. If an image cannot be inspected, its service
 /// keeps the choices of the `stored` job.
 pub(super) async fn complete(
@@ -55,8 +62,7 @@ pub(super) async fn complete(
     stored: Option<&Job>,
     options: &Options,
     cluster: &Cluster,
-    can_build: bool,
-    is_new: bool,
+    Submission { can_build, is_new }: Submission,
 ) -> (Project, Vec<Diagnostic>) {
     let (mut completed, mut warnings) = (project.clone(), Vec::new());
     let mut images: BTreeMap<(String, String), Option<Image>> = BTreeMap::new();

@@ -64,8 +64,9 @@ pub async fn plan<A: Api>(
     // `volumes_from` also shares the `VOLUME` paths of the other services' images.
     let options = Options { node: request.node.clone(), ..Options::default() };
     let cluster = Cluster::read(&own, name, request.node.clone()).await?;
+    let submission = super::images::Submission { can_build: true, is_new: false };
     let (project, _) =
-        super::images::complete(&own, &loaded.project, stored, &options, &cluster, true, false)
+        super::images::complete(&own, &loaded.project, stored, &options, &cluster, submission)
             .await;
     let project = isolation::resolve(&project, stored, request, &super::Choices::default())?;
     let mut derived = loaded.clone();

@@ -191,8 +191,9 @@ async fn complete(
     choices: &Choices,
 ) -> Result<(Project, Vec<Diagnostic>), Error> {
     let (has_files, is_new) = (options.directory.is_some(), old.is_none() && !choices.has_record);
+    let submission = super::images::Submission { can_build: has_files, is_new };
     let (mut completed, notes) =
-        super::images::complete(api, project, old, options, cluster, has_files, is_new).await;
+        super::images::complete(api, project, old, options, cluster, submission).await;
     if notes.iter().any(Diagnostic::is_error) {
         return Err(Error::Invalid(notes));
     }

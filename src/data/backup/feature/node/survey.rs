@@ -157,6 +157,10 @@ pub(super) async fn for_snapshot(
     take(local, uses, Purpose::Snapshot, searches).await
 }
 
+fn is_ephemeral(used: &Use) -> bool {
+    matches!(&used.source, Source::Unsupported { reason, .. } if reason == uses::EPHEMERAL)
+}
+
 async fn take(
     local: &Local<'_>,
     mut uses: Vec<Use>,
@@ -187,9 +191,7 @@ async fn take(
     }
     follow_imports(local, &volumes, &mut uses);
     uses.append(&mut live);
-    uses.retain(
-        |it| !matches!(&it.source, Source::Unsupported { reason, .. } if reason == uses::EPHEMERAL),
-    );
+    uses.retain(|it| !is_ephemeral(it));
     inventory::assign(&mut volumes, uses);
     let is_writable = |volume: &&Volume| {
         let is_offered = !volume.item.volume_key.is_empty() && volume.item.status == Status::Saved;

@@ -24,7 +24,7 @@ use super::probe::{self, Reply, Request};
 use super::survey::Plan;
 use super::{Context, drift, traefik, volumes};
 
-/// DNS, syslog, LPD, MQTT, PostgreSQL, Redis and printers log or print an HTTP request.
+/// DNS, syslog, LPD, MQTT, `PostgreSQL`, Redis and printers log or print an HTTP request.
 const NOT_HTTP: [u16; 8] = [53, 514, 515, 1883, 5432, 6379, 8883, 9100];
 
 /// A port of the host that leads to a container.
@@ -220,7 +220,11 @@ async fn of_port(container: &Container, port: &Port, sites: &Sites) -> Vec<Fact>
 /// Returns the sites that a container defines for Traefik, nginx-proxy or caddy-docker-proxy.
 fn sites_of(container: &Container) -> Sites {
     let (labels, mut sites) = (&container.config.labels, Sites::new());
-    let own = container.is_traefik().then(|| traefik::read(container)).unwrap_or_default();
+    let own = if container.is_traefik() {
+        traefik::read(container)
+    } else {
+        stead_traefik::Traefik::default()
+    };
     let rules = labels.iter().filter(|(key, _)| {
         key.starts_with("traefik.http.routers.") && key.rsplit('.').next() == Some("rule")
     });

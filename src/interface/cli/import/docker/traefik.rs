@@ -101,7 +101,7 @@ pub(super) async fn check(cx: &Context<'_>, own: &[&Container], plan: &mut Plan)
     match file {
         Ok(file) => plan.ingress_file = file,
         Err(cause) => {
-            plan.add(Level::Error, format!("the ingress cannot replace {name}: {cause}"), hint)
+            plan.add(Level::Error, format!("the ingress cannot replace {name}: {cause}"), hint);
         }
     }
 }

@@ -142,7 +142,7 @@ fn group_of(rule: &BindingRule) -> Option<&str> {
     let selector = rule.selector.trim();
     let name = selector
         .strip_suffix(" in list.groups")
-        .or(selector.strip_prefix("list.groups contains "))?;
+        .or_else(|| selector.strip_prefix("list.groups contains "))?;
     Some(name.trim().trim_matches(['"', '`']))
 }
 

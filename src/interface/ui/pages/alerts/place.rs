@@ -9,8 +9,10 @@ use crate::link;
 /// The label and the URL of a link.
 pub(crate) type Place = (&'static str, String);
 
+type Words = &'static [&'static str];
+
 /// Each page, with the first words of its alerts' subjects, and the commands whose work it does.
-const PAGES: [(&str, &str, &[&str], &[&str]); 10] = [
+const PAGES: [(&str, &str, Words, Words); 10] = [
     (
         "Open backups",
         "/ui/backups",

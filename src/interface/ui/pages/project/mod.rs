@@ -157,7 +157,7 @@ pub(crate) async fn all(cx: &Context) -> Vec<Summary> {
 pub(super) fn explained(error: UiError) -> UiError {
     let text = wording::plain(&error.message);
     let (message, hint) = split_hint(&text);
-    let hint = hint.map(format::capitalize).or(error.hint.as_deref().map(wording::plain));
+    let hint = hint.map(format::capitalize).or_else(|| error.hint.map(|it| wording::plain(&it)));
     UiError { status: error.status, message: format::capitalize(message), hint }
 }
 

@@ -32,7 +32,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         th { "Data" } th.optional { "Node" } th.optional.number { "Size" } th.optional { "Expires" }
         th.end { span.visually-hidden { "Actions" } }
     };
-    let rows = html! { @for entry in shown { (row(entry, is_allowed, may_undelete, cx.now)) } };
+    let rows = html! { @for entry in shown { (row(entry, Rights { is_allowed, may_undelete }, cx.now)) } };
     let delete_all = Action::new("Empty the trash", format!("{URL}/empty"))
         .icon(Icon::TRASH)
         .field("all", true)
@@ -90,7 +90,11 @@ async fn progress(cx: &Context) -> Option<Markup> {
     Some(notice(tone, title, &paragraphs(&lines.collect::<Vec<_>>())))
 }
 
-fn row(entry: &TrashEntry, is_allowed: bool, may_undelete: bool, now: i64) -> Markup {
+/// What the user may do with the entries.
+#[derive(Clone, Copy)]
+struct Rights { is_allowed: bool, may_undelete: bool }
+
+fn row(entry: &TrashEntry, Rights { is_allowed, may_undelete }: Rights, now: i64) -> Markup {
     let name = cluster::name(&entry.name);
     let action = |label: &str, verb: &str| {
         Action::new(label, format!("{URL}/{verb}"))

@@ -96,13 +96,7 @@ pub(crate) async fn read(
             && (name.is_empty() || name == problem.job || name == problem.service)
             && !listed.iter().any(|info| route::concerns(problem, info))
     };
-    for problem in routes.problems.iter().filter(is_unlisted) {
-        let Problem { namespace, job: job_id, service, message, .. } = problem.clone();
-        let problem = IngressProblem { namespace, job_id, service, message };
-        if !status.problems.contains(&problem) {
-            status.problems.push(problem);
-        }
-    }
+    add_problems(&mut status, routes.problems.iter().filter(is_unlisted));
     let nodes = reports.iter().flatten().filter(|_| may_read_nodes);
     if job.is_empty() {
         status.problems.extend(nodes.clone().flat_map(front_warnings));
@@ -110,6 +104,16 @@ pub(crate) async fn read(
     status.nodes = nodes.map(|report| describe_node(report, &can_see)).collect();
     let restrictions = listed.iter().map(|it| (it.name.clone(), route::restrictions(&routes, it)));
     Ok(IngressReport { status, restrictions: restrictions.collect() })
+}
+
+/// Adds the problems that the status does not have yet.
+fn add_problems<'a>(status: &mut IngressStatus, problems: impl Iterator<Item = &'a Problem>) {
+    for Problem { namespace, job: job_id, service, message, .. } in problems.cloned() {
+        let problem = IngressProblem { namespace, job_id, service, message };
+        if !status.problems.contains(&problem) {
+            status.problems.push(problem);
+        }
+    }
 }
 
 /// Returns a node's warnings about the proxies in front of it. They belong to no service.
