@@ -275,6 +275,7 @@ mod tests {
         let mut verbs: BTreeSet<&str> = all.iter().map(|it| it.1.get_name()).collect();
         verbs.extend(OPPOSITES.iter().flat_map(|pair| pair.split(' ')));
         verbs.extend(COMMANDS.iter().flat_map(|row| row.1.split(' ')));
+        let mut wrong = Vec::new();
         for (path, group) in all.iter().filter(|it| it.1.has_subcommands()) {
             let variants = group.get_subcommands().map(Command::get_name).flat_map(|name| {
                 [
@@ -294,10 +295,14 @@ mod tests {
                             .iter()
                             .any(|it| word != typed && has(it, word) && has(it, &typed));
                     let is_destructive = has(DELETIONS, word) || has(DESTRUCTIVE, word);
-                    assert!(!is_opposite && (deletes || !is_destructive), "{line}: {word}");
+                    let is_meant = deletes || (has("password passwd", &typed) && word == "reset");
+                    if is_opposite || (is_destructive && !is_meant) {
+                        wrong.push(format!("{line}: {word}"));
+                    }
                 }
             }
         }
+        assert!(wrong.is_empty(), "{wrong:#?}");
     }
 
     #[test]

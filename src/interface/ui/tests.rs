@@ -155,7 +155,7 @@ async fn a_domain_has_its_protection_and_opens_the_app() {
 #[tokio::test]
 async fn the_logs_include_a_replaced_container() {
     let allocs = [alloc("old", "complete", "stop"), alloc("new", "running", "run")];
-    let site = Site::new(json!({ "job/shop/allocations": allocs }));
+    let site = Site::new(json!({ "job/shop/allocations": allocs, "client/fs/logs/new": {} }));
     let (_, page) = site.get(&format!("{PROJECT}/logs")).await;
     assert!(page.contains("web (previous)") && !page.contains("web[0]"), "{page}");
 }
