@@ -84,9 +84,3 @@ fn an_owner_logs_in_while_the_disk_is_full() {
     let Some(lab) = machines(&[("server1", 1)]) else { return };
     lab.sh("server1", ". ./people.sh; a_full_disk_allows_logins");
 }
-
-#[test]
-fn an_operator_puts_back_a_deleted_volume_but_replaces_none() {
-    let Some(lab) = machines(&[("server1", 1)]) else { return };
-    lab.sh("server1", ". ./people.sh; stead setup; operators_undo_a_deletion </dev/null");
-}

@@ -188,24 +188,6 @@ operators_have_no_host_access() {
   sed s/plain/keys/ plain.hcl | "${run[@]}" -
 }
 
-operators_undo_a_deletion() {
-  stead user invite -role operator
-  local viewer operator id first second
-  viewer=$(stead acl token create -policy stead-viewer -t '{{.SecretID}}')
-  operator=$(stead acl token create -policy stead-viewer -policy stead-operator -t '{{.SecretID}}')
-  for _ in 1 2; do
-    printf 'type = "host"\nname = "notes"\nplugin_id = "mkdir"\n' >notes.hcl
-    soon stead volume create notes.hcl
-    id=$(stead operator api -X GET '/v1/volumes?type=host' | jq -er '.[0].ID')
-    echo kept >"$(stead operator api -X GET "/v1/volume/host/$id" | jq -er .HostPath)/file"
-    stead volume delete -token "$operator" -yes -type host "$id"
-  done
-  read -r first second < <(stead operator api -X GET /v1/trash | jq -r '[.Entries[].ID] | join(" ")')
-  expect "Permission denied" stead operator api -token "$viewer" -X PUT "/v1/trash/restore?id=$first"
-  stead trash restore -token "$operator" -yes "$first"
-  expect "only an Admin" stead trash restore -token "$operator" -yes "$second"
-}
-
 viewers_see_no_passwords() {
   local viewer reader path
   viewer=$(stead acl token create -policy stead-viewer -t '{{.SecretID}}')

@@ -96,12 +96,11 @@ pub(super) const ALL: &[Route<Backups>] = routes! { |cx: Backups, r|
         let store = &cx.store()?;
         let (node, entries) = trash::find(cx, store, r.param("id")).await?;
         let failed = restore::failed_writes(store, &entries)?;
-        respond(&[failed, restore::Source::Trash(node, entries, true).shared(cx, store).await?].concat())
+        respond(&[failed, restore::Source::Trash(node, entries).shared(cx, store).await?].concat())
     };
-    Put "trash/restore", Namespace(trash::DELETE_VOLUMES), Leader => {
-        let may_replace = trash::authorize_restore(cx, &r).await?;
+    Put "trash/restore", Management, Leader => {
         let ids = r.param("id").to_owned();
-        detach(cx, |cx| async move { restore_trash(&cx, &ids, may_replace).await }).await
+        detach(cx, |cx| async move { restore_trash(&cx, &ids).await }).await
     };
     Put "node-call/trash/evicted", Management, Leader => {
         trash::evicted(cx, &cx.store()?, &stead_feature::feed::caller(&r), decode(r.body)?).await;
@@ -182,18 +181,10 @@ async fn start_restore(
     respond(&response)
 }
 
-async fn restore_trash(
-    cx: &Backups,
-    ids: &str,
-    may_replace: bool,
-) -> NodeApiResult<FeatureResponse> {
+async fn restore_trash(cx: &Backups, ids: &str) -> NodeApiResult<FeatureResponse> {
     let store = &cx.store()?;
     let (node, entries) = trash::find(cx, store, ids).await?;
-    respond(&cx.queue.push(
-        store,
-        Work::Restore(restore::Source::Trash(node, entries, may_replace)),
-        false,
-    )?)
+    respond(&cx.queue.push(store, Work::Restore(restore::Source::Trash(node, entries)), false)?)
 }
 
 /// Plans and queues a confirmed restore, even if the caller disconnects. An alert then reports a

@@ -8,9 +8,7 @@ use futures::future::join_all;
 use serde::Serialize;
 use stead_alert::{Alert, Event};
 use stead_feature::{Store, fail};
-use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
-use stead_model::acl::{Capability, Level, Permission};
 use stead_model::{Job, Node, NodeId, NodeStatus};
 use stead_state::State;
 use stead_sys::error::{Error, ErrorKind};
@@ -24,9 +22,6 @@ use crate::placement::Users;
 use crate::trashed::has_id;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
-/// Either capability lets a caller move a volume to the trash.
-pub(crate) const DELETE_VOLUMES: &[Capability] =
-    &[Capability::HostVolumeDelete, Capability::HostVolumeWrite];
 
 /// Returns the entries of the nodes that respond.
 pub(crate) async fn list(cx: &Backups, store: &Store) -> TrashList {
@@ -102,45 +97,6 @@ pub(crate) async fn find(
     let text = "the entries are on several nodes";
     let hint = "put them back one by one";
     Ok((node.ok_or_else(|| Error::invalid(text).hint(hint))?, entries))
-}
-
-/// Lets a caller who may delete a volume undo that. Replacing data needs a management token, because
-/// it stops jobs that the caller may not control. Returns whether the caller may replace data.
-pub(crate) async fn authorize_restore(
-    cx: &Backups,
-    request: &FeatureRequest<'_>,
-) -> NodeApiResult<bool> {
-    if request.allows(Permission::Management) {
-        return Ok(true);
-    }
-    let denied = || fail(ErrorKind::Denied, "only an Admin can put this back");
-    if !request.allows(Permission::Operator(Level::Read)) {
-        return Err(denied());
-    }
-    let store = &cx.store()?;
-    let (_, entries) = find(cx, store, request.param("id")).await?;
-    let is_allowed = |it: &TrashEntry| {
-        it.cause == "deletion"
-            && !it.namespace.is_empty()
-            && !it.volume_key.is_empty()
-            && request.allows(Permission::In(&it.namespace, DELETE_VOLUMES))
-    };
-    if !entries.iter().all(is_allowed) {
-        return Err(denied());
-    }
-    check_absent(&store.0.state(), &entries)?;
-    Ok(false)
-}
-
-/// Fails if the volume of an entry exists again.
-pub(super) fn check_absent(state: &State, entries: &[TrashEntry]) -> NodeApiResult<()> {
-    for it in entries {
-        if state.nodes().any(|node| node.host_volumes.contains_key(&it.volume_key)) {
-            let text = format!("volume {} exists again, and only an Admin can replace it", it.name);
-            return Err(fail(ErrorKind::Denied, text));
-        }
-    }
-    Ok(())
 }
 
 /// Refuses to create a deleted volume from its standby copy while the trash has the original. The

@@ -70,7 +70,7 @@ pub(super) async fn stage(
                 staged.point.shared.insert(name.clone());
             }
         }
-        if let (Source::Trash(node, entries, _), Some(job)) = (source, job) {
+        if let (Source::Trash(node, entries), Some(job)) = (source, job) {
             let (wanted, mut new) = (writers(store, job, entries)?, Job::clone(job));
             journal.images.extend(images::recall(cx, node, &mut new, &wanted).await?);
             if new != **job {

@@ -13,7 +13,7 @@ use super::plan::{Downloaded, Plan, is_copied};
 use crate::feature::leader::project_files;
 use crate::feature::leader::queue::Operation;
 use crate::feature::leader::repository::on_node;
-use crate::feature::leader::trash::{check_absent, is_used_elsewhere};
+use crate::feature::leader::trash::is_used_elsewhere;
 use crate::feature::{Backups, node};
 use crate::local::uses;
 use crate::manifest::Item;
@@ -21,16 +21,18 @@ use crate::manifest::Item;
 #[derive(Debug, Clone)]
 pub(crate) enum Source {
     /// With `no_trash`, the replaced data is deleted at once.
-    Backup { plan: Arc<Plan>, no_trash: bool },
-    /// The flag allows replacing existing data.
-    Trash(Arc<Node>, Vec<TrashEntry>, bool),
+    Backup {
+        plan: Arc<Plan>,
+        no_trash: bool,
+    },
+    Trash(Arc<Node>, Vec<TrashEntry>),
 }
 
 impl Source {
     pub(super) fn nodes(&self) -> Vec<Arc<Node>> {
         match self {
             Self::Backup { plan, .. } => plan.parts.iter().map(|it| Arc::clone(&it.node)).collect(),
-            Self::Trash(node, ..) => vec![Arc::clone(node)],
+            Self::Trash(node, _) => vec![Arc::clone(node)],
         }
     }
 
@@ -47,7 +49,7 @@ impl Source {
                 let items = plan.parts.iter().flat_map(|part| &part.items);
                 items.filter(|item| !is_copied(item, plan.beside)).cloned().collect()
             }
-            Self::Trash(_, entries, _) => entries.iter().cloned().map(of_entry).collect(),
+            Self::Trash(_, entries) => entries.iter().cloned().map(of_entry).collect(),
         }
     }
 
@@ -85,7 +87,7 @@ impl Source {
     ) -> NodeApiResult<Vec<jobs::Users>> {
         match self {
             Self::Backup { plan, .. } => plan.users(cx, store).await,
-            Self::Trash(node, ..) => jobs::users(cx, store, &[(node, self.replaced())]).await,
+            Self::Trash(node, _) => jobs::users(cx, store, &[(node, self.replaced())]).await,
         }
     }
 
@@ -96,7 +98,7 @@ impl Source {
 
     /// Returns a warning for each job whose definition may not match the data from the trash.
     pub(super) fn definition_warnings(&self, store: &Store, jobs: &[AffectedJob]) -> Vec<String> {
-        let Self::Trash(_, entries, _) = self else { return Vec::new() };
+        let Self::Trash(_, entries) = self else { return Vec::new() };
         let undoes_restore = entries.iter().any(|it| it.cause.starts_with("restore "));
         let is_put_back = |used: &uses::Use| {
             let uses::Source::Path(path) = &used.source else { return false };
@@ -126,13 +128,7 @@ impl Source {
     ) -> NodeApiResult<Downloaded> {
         let (node, entries) = match self {
             Self::Backup { plan, .. } => return plan.download(cx, store, operation).await,
-            Self::Trash(node, entries, may_replace) => {
-                // The volume may have been created while the restore was queued.
-                if !may_replace {
-                    check_absent(&store.0.state(), entries)?;
-                }
-                (node, entries)
-            }
+            Self::Trash(node, entries) => (node, entries),
         };
         let ids: Vec<String> = entries.iter().map(|entry| entry.id.clone()).collect();
         let places = on_node(store, node, node::stage_trash(cx, node, &operation.id, &ids)).await?;
