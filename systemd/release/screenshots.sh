@@ -13,7 +13,7 @@ cluster() { bash cluster.sh "$1" "$work/cluster" "${@:2}"; }
 bash install.sh
 trap 'cluster down; rm -rf "$work"' EXIT
 cluster up "$binary"
-cluster exec bash demo/seed.sh
-cluster exec bash demo/problems.sh on crash
+# The first run adds the apps, and the second has their history in its graphs.
+cluster exec node screenshots.js
 sleep "$seconds"
 cluster exec node screenshots.js
