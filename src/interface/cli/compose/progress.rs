@@ -377,10 +377,10 @@ impl<'a> Reporter<'a> {
         for event in &state.events {
             if failures.iter().any(|failure| std::ptr::eq(*failure, event)) {
                 let text = match event.kind.as_str() {
- "Alloc Unhealthy" => "Unhealthy".to_owned(),
- kind => format!("{kind}: {}", event.display_message),
-};
-if self.print(alloc, task, &text) {
+                    "Alloc Unhealthy" => "Unhealthy".to_owned(),
+                    kind => format!("{kind}: {}", event.display_message),
+                };
+                if self.print(alloc, task, &text) {
                     self.print_log(alloc, task).await;
                 }
             } else if self.is_recent(alloc, event) && !ROUTINE_EVENTS.contains(&event.kind.as_str())

@@ -32,7 +32,8 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
         th { "Data" } th.optional { "Node" } th.optional.number { "Size" } th.optional { "Expires" }
         th.end { span.visually-hidden { "Actions" } }
     };
-    let rows = html! { @for entry in shown { (row(entry, Rights { is_allowed, may_undelete }, cx.now)) } };
+    let rows =
+        html! { @for entry in shown { (row(entry, Rights { is_allowed, may_undelete }, cx.now)) } };
     let delete_all = Action::new("Empty the trash", format!("{URL}/empty"))
         .icon(Icon::TRASH)
         .field("all", true)
@@ -92,7 +93,10 @@ async fn progress(cx: &Context) -> Option<Markup> {
 
 /// What the user may do with the entries.
 #[derive(Clone, Copy)]
-struct Rights { is_allowed: bool, may_undelete: bool }
+struct Rights {
+    is_allowed: bool,
+    may_undelete: bool,
+}
 
 fn row(entry: &TrashEntry, Rights { is_allowed, may_undelete }: Rights, now: i64) -> Markup {
     let name = cluster::name(&entry.name);
