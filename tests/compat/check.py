@@ -134,7 +134,7 @@ def check_snapshot(binary: Path, directory: Path, fixture: Any) -> Iterator[str]
 def check_commands(binary: Path, directory: Path, _: Any) -> Iterator[str]:
     for line in (directory / "cli.txt").read_text(encoding="utf-8").splitlines():
         command, released = line.split(":")
-        words = ["--help", "--all"] if command == "stead" else [*command.split()[1:], "--help"]
+        words = [*command.split()[1:], "--help"]
         done = subprocess.run([binary, *words], input="", capture_output=True, text=True, check=False)
         if done.returncode != 0:
             yield f"`{command}` is missing"

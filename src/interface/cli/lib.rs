@@ -295,14 +295,14 @@ fn run_command(args: Vec<String>, host: &Host, setup: Installer<'_>) -> ExitCode
         completion::print_candidates(command, words);
         return ExitCode::SUCCESS;
     }
+    if overview::is_all_requested(&args) {
+        output::line(overview::all(command));
+        return ExitCode::SUCCESS;
+    }
     let mut args = flags::rewrite(compat::expand_legacy_command(args), &command);
     synonyms::resolve_backup_ls(&mut args);
     if matches!(args.get(1).map(String::as_str), Some("--version" | "-v")) {
         print_version();
-        return ExitCode::SUCCESS;
-    }
-    if overview::is_all_requested(&args) {
-        output::line(overview::all(command));
         return ExitCode::SUCCESS;
     }
     if let Some((name, group)) = not_applicable::find(&args) {

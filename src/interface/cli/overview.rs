@@ -45,12 +45,17 @@ pub(super) fn add_to(program: Command) -> Command {
     program.help_template(format!("{HEADER}\n{EVERYDAY}"))
 }
 
-/// Whether the rewritten `args` are `stead -help -all`, in any order or spelling.
+/// Whether `args`, as typed, are `stead -help -all` in any order or spelling, or `stead --help`,
+/// from which programs read the commands and the global flags.
 pub(super) fn is_all_requested(args: &[String]) -> bool {
-    let [_, first, second] = args else { return false };
-    let is_pair =
-        |help: &str, all: &str| matches!(help, "--help" | "-h" | "help") && all == "--all";
-    is_pair(first, second) || is_pair(second, first)
+    let is_pair = |help: &str, all: &str| {
+        matches!(help, "-help" | "--help" | "-h" | "help") && matches!(all, "-all" | "--all")
+    };
+    match args {
+        [_, only] => only == "--help",
+        [_, first, second] => is_pair(first, second) || is_pair(second, first),
+        _ => false,
+    }
 }
 
 /// Returns the help with all commands and global flags.
@@ -92,6 +97,14 @@ mod tests {
         assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() < 80), "{help}");
         let help = all(crate::program());
         assert!(help.contains("  operator ") && help.contains(" -token <"), "{help}");
+    }
+
+    #[test]
+    fn only_all_and_the_long_flag_request_everything() {
+        let is_all =
+            |line: &str| is_all_requested(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        assert!(["stead --help", "stead -help -all", "stead --all -h"].into_iter().all(is_all));
+        assert!(!["stead", "stead -help", "stead -h", "stead job --help"].into_iter().any(is_all));
     }
 
     #[test]
