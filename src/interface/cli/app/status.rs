@@ -138,18 +138,21 @@ pub(super) async fn list(client: &Client, format: &OutputFormat) -> Outcome {
 
 pub(super) async fn one(app: &App<'_>, format: &OutputFormat) -> Outcome {
     let (summary, cluster) = (&app.view.summary, Cluster::read(&app.client).await?);
-    let status = cluster.status(&app.client, summary).await?;
+    let mut status = cluster.status(&app.client, summary).await?;
     if let Some(text) = format.render(&status.json())? {
         output::line(text);
         return Ok(0);
     }
-    output::line(output::pairs(&[
+    ps::explain(&app.client, &mut status.containers).await;
+    let mut pairs = vec![
         ("Name", summary.name.clone()),
         ("Status", status.word().to_owned()),
         ("Address", status.addresses().join(", ")),
         ("Source", describe_source(&summary.source)),
         ("Version", summary.version.number.to_string()),
-    ]));
+    ];
+    pairs.retain(|(_, value)| !value.is_empty());
+    output::line(output::pairs(&pairs));
     if summary.is_stopped {
         return Ok(0);
     }

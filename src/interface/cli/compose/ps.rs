@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_model::container::{Container, Health, State};
 use stead_model::{bind_mount, project};
 use stead_sys::clock;
@@ -14,6 +15,7 @@ use super::project::ProjectArgs;
 use super::render::{self, Row};
 use super::stack::{Stack, is_up};
 use super::{summary, volumes};
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::Outcome;
 use crate::output_format::OutputFormat;
@@ -155,6 +157,21 @@ fn urls(container: &Container, routes: &IngressStatus) -> Vec<String> {
 /// Returns a status such as `Up 2 hours (healthy)`.
 pub(crate) fn describe(it: &Container) -> String {
     status(it, render::age)
+}
+
+/// Replaces Nomad's verdict on a dead task, which hides the cause, with the failure before it.
+pub(crate) async fn explain(client: &Client, containers: &mut [Container]) {
+    for it in containers.iter_mut().filter(|it| it.message == "Unhealthy because of dead task") {
+        let alloc = Box::pin(client.find(v1::alloc(&it.alloc_id).namespace("*"))).await;
+        let state = alloc.as_ref().and_then(|alloc| alloc.task_states.get(it.service.as_str()));
+        let cause = state.and_then(|state| {
+            state.failures().filter(|event| event.kind != "Alloc Unhealthy").last()
+        });
+        it.message = cause.map_or_else(
+            || "the service is not running".to_owned(),
+            |event| event.display_message.clone(),
+        );
+    }
 }
 
 /// `age` formats the time between two Unix nanoseconds.

@@ -14,7 +14,7 @@ use super::Record;
 use crate::alloc::checks;
 use crate::change::steady::nanos;
 use crate::compose::progress::{CHECK_INTERVAL, LOG_LINES, not_up, placed};
-use crate::compose::{check_routes, find_containers, last_lines};
+use crate::compose::{check_routes, find_containers, last_lines, ps};
 use crate::exit::Failure;
 use crate::job::{failover, standby};
 use crate::output;
@@ -86,7 +86,10 @@ pub(crate) async fn up(record: Record<'_>, applied: &Applied) -> Result<(), Fail
 }
 
 async fn containers(record: Record<'_>) -> Vec<Container> {
-    record.client.find(record.job.at(v1::job_containers)).await.unwrap_or_default()
+    let mut all: Vec<Container> =
+        record.client.find(record.job.at(v1::job_containers)).await.unwrap_or_default();
+    ps::explain(record.client, &mut all).await;
+    all
 }
 
 /// Waits for the deployment of an evaluation, and prints the health checks that delay it.
@@ -163,7 +166,8 @@ async fn until(
     mut is_done: impl FnMut(&Container) -> Result<bool, String>,
 ) -> Result<(), Failure> {
     let mut index = 0;
-    while let Some(containers) = find_containers(record.client, record.job, &mut index).await? {
+    while let Some(mut containers) = find_containers(record.client, record.job, &mut index).await? {
+        ps::explain(record.client, &mut containers).await;
         let mut are_done = true;
         for it in &containers {
             are_done &= is_done(it)
