@@ -5,6 +5,7 @@
 use stead_model::trash::{RETENTION_DAYS, TrashEntry, names};
 
 const SHORT_ID_BYTES: usize = 8;
+const NOTICE_START: &str = "The previous data of";
 
 /// Returns whether `id` is that of the entry or of its operation, which is stored as `1a2b3c4d` or
 /// as a kind and a UUID.
@@ -26,8 +27,13 @@ pub fn notice(entries: &[TrashEntry]) -> String {
         _ => "ID",
     };
     format!(
-        "The previous data of {} is in the trash for {RETENTION_DAYS} days; `stead trash restore \
+        "{NOTICE_START} {} is in the trash for {RETENTION_DAYS} days; `stead trash restore \
          {id}` puts it back",
         names(entries)
     )
+}
+
+/// Returns whether `text` is a [`notice`], which asks for no action. Its end may be clipped.
+pub fn is_notice(text: &str) -> bool {
+    text.starts_with(NOTICE_START)
 }

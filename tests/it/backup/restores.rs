@@ -445,6 +445,7 @@ fn the_printed_commands_undo_the_restore_of_a_job() {
     host.sh("echo WORD=second >.env; echo second | tee lib/{note,disk/note}; stead compose up");
     let output = host.sh("stead backup restore -yes -job site 2>&1");
     assert!(!output.contains("waiting for an image update"), "{output}");
+    assert!(output.lines().any(|it| it.starts_with("The previous data of")), "{output}");
     let undo = output.split('`').find(|it| it.starts_with("stead trash restore")).unwrap();
     let output = host.sh(&format!("{undo} -yes 2>&1"));
     assert!(output.contains("run `stead compose up` in /srv/own/site"), "{output}");

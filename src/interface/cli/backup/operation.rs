@@ -106,7 +106,8 @@ pub(super) fn print_summary(operation: &BackupOperation) {
 /// Prints an operation's warnings, and returns its exit code or its failure.
 pub(super) fn result(operation: &BackupOperation) -> Outcome {
     for warning in &operation.warnings {
-        output::note(format!("warning: {warning}"));
+        let label = if stead_backup::trashed::is_notice(warning) { "" } else { "warning: " };
+        output::note(format!("{label}{warning}"));
     }
     if operation.kind == stead_backup::history::RESTORE {
         crate::trash::warn_if_directory_replaced();
