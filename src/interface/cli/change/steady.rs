@@ -27,7 +27,7 @@ pub(crate) async fn wait(record: Record<'_>, services: &BTreeSet<String>) -> Res
     if services.is_empty() {
         return Ok(());
     }
-    let stored: Job = client.call(job.at(v1::job).read_as(), "Error reading the job").await?;
+    let stored: Job = client.call(job.at(v1::job).read_as(), "Error reading the app").await?;
     // The deployment has observed each container for this long.
     let observed = |it: &Container| {
         let group =

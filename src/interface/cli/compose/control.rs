@@ -191,7 +191,7 @@ async fn start(stack: &Stack, waits: bool) -> Outcome {
     let absent = stack.wanted.iter().find(|name| !exists(name));
     let absent = absent.or_else(|| declared.min().filter(|_| services.is_empty()));
     if absent.is_some() || services.is_empty() {
-        let subject = absent.map_or_else(|| "the project".into(), |it| format!("service \"{it}\""));
+        let subject = absent.map_or_else(|| "the app".into(), |it| format!("service \"{it}\""));
         return Err(Failure::new(format!("{subject} has no container to start"))
             .hint("create it with `stead compose up`"));
     }
@@ -323,7 +323,7 @@ async fn change(stack: &Stack, container: &Container, control: &Control) -> Resu
         (Some(job), None) => one_off::remove(client, &one_off::beside(&stack.job, &job.id)).await?,
         (None, _) if is_over && control.action == Action::Stop => {}
         (None, _) if is_over => {
-            return Err(Failure::new(format!("The allocation of {name} has ended"))
+            return Err(Failure::new(format!("Container {name} has exited permanently"))
                 .hint(format!("replace it with `stead compose up {}`", container.service)));
         }
         (None, _) => {

@@ -16,15 +16,13 @@ pub(super) async fn require(
     wanted: &[String],
 ) -> Result<(), Failure> {
     let Some(stored) = stack::read_job(client, job).await? else {
-        return Err(Failure::new(format!("Project \"{}\" is not running", job.id))
+        return Err(Failure::new(format!("App \"{}\" is not running", job.id))
             .hint("start it with `stead compose up`"));
     };
     let known: Vec<&str> = services(&stored).map(String::as_str).collect();
     match wanted.iter().find(|name| !known.contains(&name.as_str())) {
-        Some(name) => {
-            Err(Failure::new(format!("Project \"{}\" has no service \"{name}\"", stored.id))
-                .hint(format!("its services are {}", known.join(", "))))
-        }
+        Some(name) => Err(Failure::new(format!("App \"{}\" has no service \"{name}\"", stored.id))
+            .hint(format!("its services are {}", known.join(", ")))),
         None => Ok(()),
     }
 }

@@ -28,7 +28,7 @@ use crate::request::decode;
 use crate::resolve::JobRef;
 use crate::{alloc_failures, format, monitor, output};
 
-const CONTEXT: &str = "Error reading the project's status";
+const CONTEXT: &str = "Error reading the app's status";
 /// Idle time before health checks are polled, because a failing check produces no event.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Lines of each output stream that are shown for a failing service.

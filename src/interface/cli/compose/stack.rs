@@ -46,7 +46,7 @@ pub(super) async fn containers(
     index: &mut u64,
 ) -> Result<Vec<Container>, Failure> {
     let found = find_containers(client, job, index).await?;
-    found.ok_or_else(|| Failure::new(format!("Job \"{}\" no longer exists", job.id)))
+    found.ok_or_else(|| Failure::new(format!("App \"{}\" no longer exists", job.id)))
 }
 
 /// Like [`containers`], but returns `None` without the job.
@@ -75,7 +75,7 @@ pub(crate) async fn find_containers(
 
 /// Reads a job. Fails if it is not a project.
 pub(super) async fn read_job(client: &Client, job: &JobRef) -> Result<Option<Job>, Failure> {
-    let context = "Error reading the project";
+    let context = "Error reading the app";
     let found = optional(client, job.at(v1::job).json(), 404, context).await?;
     let Some(json) = found else { return Ok(None) };
     let decoded = stead_api::job::Job::decode(json);

@@ -153,7 +153,7 @@ async fn report_restarts(client: &Client, run: &UpdateRun, reported: &mut BTreeS
     for it in containers.into_iter().filter(|it| it.state == State::Restarting) {
         if reported.insert(it.id) {
             output::note(format!(
-                "warning: {} exited with {}, and is restarting\nhint: `stead alloc logs {:.8} {}` \
+                "warning: {} exited with {}, and is restarting\nhint: `stead logs {:.8} {}` \
                  shows its output",
                 it.name,
                 it.exit_code,

@@ -148,9 +148,7 @@ impl Plan {
         {
             return Err(fail(ErrorKind::Internal, damage));
         }
-        results.extend(
-            self.definition.iter().map(|it| format!("the definition of job {}", it.job.id)),
-        );
+        results.extend(self.definition.iter().map(|it| format!("the definition of {}", it.job.id)));
         let summary = format!("Restored from backup {}: {}", self.backup_id, results.join(", "));
         Ok(Downloaded { summary, damage, images, base })
     }

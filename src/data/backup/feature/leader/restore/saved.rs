@@ -22,7 +22,7 @@ pub(super) async fn definition(
     job: &JobRef,
 ) -> NodeApiResult<Definition> {
     let missing = || {
-        let text = format!("backup {} has no readable definition of job {}", backup.id, job.id);
+        let text = format!("backup {} has no readable definition of {}", backup.id, job.id);
         fail(ErrorKind::NotFound, text)
     };
     let item = backup.find(Kind::Jobs).ok_or_else(missing)?;
