@@ -54,6 +54,34 @@ fn entries_survive_a_kill_and_only_admins_read_them() {
 }
 
 #[test]
+fn changes_name_their_app_and_only_plans_are_omitted() {
+    let Some(lan) = Lan::new(STEAD) else { return };
+    let (server, anna) = server(&lan);
+    for (path, body) in [
+        ("changes/plan?job=shop", "{}"),
+        ("failovers", r#"{"Job":"shop","DryRun":true}"#),
+        ("failovers", r#"{"Job":"shop"}"#),
+        // This route has no dry run.
+        ("changes?job=shop", r#"{"Undo":null,"DryRun":true}"#),
+        ("changes?job=shop", r#"{"Undo":{}}"#),
+    ] {
+        let mut command = std::process::Command::new("curl");
+        command.args(["-s", "--noproxy", "*", "-X", "PUT", "-d", body]);
+        command.arg(format!("{}/v1/{path}", server.address()));
+        assert!(server.on(|| command.output().unwrap()).status.success());
+    }
+    let entries = log(&server, &anna, "shop");
+    let actions: Vec<_> = entries.iter().map(|it| it.split_once(": ").unwrap().1).collect();
+    let expected = [
+        "Undo a change of app shop: refused x1",
+        "Change app shop: refused x1",
+        "Start failing over job shop: refused x1",
+    ];
+    assert_eq!(actions, expected);
+    assert!(log(&server, &anna, "/v1/changes").is_empty());
+}
+
+#[test]
 fn a_forwarded_request_is_one_entry_on_every_agent() {
     let Some(lan) = Lan::new(STEAD) else { return };
     let (leader, anna) = server(&lan);

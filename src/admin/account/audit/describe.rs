@@ -6,6 +6,7 @@ use http::Method;
 use serde_json::Value;
 use stead_feature::Context;
 use stead_http::audit::{Attempt, Channel, Event};
+use stead_model::{JobKey, project};
 use stead_sys::text::excerpt;
 
 use super::wording::{
@@ -19,19 +20,29 @@ pub(super) fn event(cx: &Context, request: &Attempt<'_>) -> Option<Event> {
     if WITH_DRY_RUN.contains(&request.pattern) && body["DryRun"] == true {
         return None;
     }
+    let namespace = match request.param("namespace") {
+        _ if request.pattern == "failovers" => field(&body, "Namespace"),
+        None if phrase.contains("{.Job.ID}") => field(&body, "Job.Namespace"),
+        given => given.unwrap_or_default().to_owned(),
+    };
+    let namespace = if namespace.is_empty() { "default" } else { namespace.as_str() };
     let mut action = String::new();
     for (position, part) in phrase.split(['{', '}']).enumerate() {
-        action += &match part.split_at_checked(1) {
+        let text = match part.split_at_checked(1) {
             _ if position % 2 == 0 => part.to_owned(),
             Some((".", path)) => excerpt(&field(&body, path)),
             Some(("?", key)) => excerpt(request.param(key).unwrap_or_default()),
-            _ => object(cx, part, request.param("namespace").unwrap_or("default"), &request.id()),
+            _ => object(cx, part, namespace, &request.id()),
         };
+        if let Some(start) = action.strip_suffix(" job ").filter(|_| position % 2 == 1) {
+            action = format!("{start} {} ", job_noun(cx, &JobKey::new(namespace, text.as_str())));
+        } else if part == "alloc" && text.starts_with("app ") {
+            action = action.replacen(" task ", " service ", 1);
+        }
+        action += &text;
     }
-    let own = phrase.contains("{.Job.ID}").then(|| field(&body, "Job.Namespace"));
-    let namespace = request.param("namespace").or(own.as_deref()).unwrap_or_default();
     let mut action = action.split_whitespace().collect::<Vec<_>>().join(" ");
-    if !matches!(namespace, "" | "default" | "*") {
+    if !matches!(namespace, "default" | "*") {
         action = format!("{action} in namespace {}", excerpt(namespace));
     }
     let mut event = Event::new("", action);
@@ -70,10 +81,13 @@ fn phrase(request: &Attempt<'_>) -> Option<(String, bool)> {
     Some((phrase.unwrap_or_else(|| format!("Call {} /v1/{pattern}", request.method)), false))
 }
 
-/// Matches `pattern`, `pattern?flag` with Nomad's spellings of true, `pattern?name=value` or
-/// `pattern?name=*`.
+/// Matches `pattern`, `pattern?flag` with Nomad's spellings of true, `pattern?name=value`,
+/// `pattern?name=*`, or `pattern#Field` for a body in which the field is not null.
 fn is_match(key: &str, request: &Attempt<'_>) -> bool {
     let Some(rest) = key.strip_prefix(request.pattern) else { return false };
+    if let Some(name) = rest.strip_prefix('#') {
+        return serde_json::from_slice::<Value>(request.body).is_ok_and(|it| !it[name].is_null());
+    }
     let Some(condition) = rest.strip_prefix('?') else { return rest.is_empty() };
     match condition.split_once('=') {
         Some((name, "*")) => request.param(name).is_some_and(|value| !value.is_empty()),
@@ -101,17 +115,30 @@ fn field(value: &Value, path: &str) -> String {
     parts.join(", ")
 }
 
+/// Returns `app` for a project, or else `job`. A client has no state, and knows no project.
+fn job_noun(cx: &Context, key: &JobKey) -> &'static str {
+    let is_app = cx.server.as_ref().is_some_and(|server| {
+        let state = server.state();
+        let is_stored = state.variable(&project::record_key(key)).is_some();
+        state.job(key).map_or(is_stored, |job| project::is_project(job))
+    });
+    if is_app { "app" } else { "job" }
+}
+
 /// Returns the name of the object in the path. An unknown ID is shortened, since it may be a secret
 /// that was given by mistake.
 fn object(cx: &Context, kind: &str, namespace: &str, id: &str) -> String {
     if kind == "name" {
         return id.to_owned();
     }
+    let job = |key: &JobKey| format!("{} {}", job_noun(cx, key), key.id);
     let name = cx.server.as_ref().and_then(|server| {
         let state = server.state();
         match kind {
-            "alloc" => state.alloc(&id.into()).map(|it| format!("job {}", it.job_id)),
-            "deployment" => state.deployment(&id.into()).map(|it| format!("of job {}", it.job_id)),
+            "alloc" => state.alloc(&id.into()).map(|it| job(&it.job_key())),
+            "deployment" => {
+                state.deployment(&id.into()).map(|it| format!("of {}", job(&it.job_key())))
+            }
             "node" => state.node(&id.into()).map(|it| excerpt(&it.name)),
             "role" => state.acl_role(id).map(|it| excerpt(&it.name)),
             "token" => state.acl_token(id).map(|it| excerpt(&it.name)),

@@ -6,6 +6,8 @@
 //! | `{alloc}`, `{node}`, `{id}` and so on | The name of that object, or the start of its ID |
 //! | `{?key}` | A query parameter |
 //! | `{.A.B}` | A field of the body. It must be a name or a number, and never a secret. |
+//!
+//! The word `job` before a placeholder becomes `app` if it names one.
 
 /// Writes that change nothing, or that programs repeat.
 pub(super) const UNRECORDED: &[&str] = &[
@@ -29,10 +31,11 @@ pub(super) const UNRECORDED: &[&str] = &[
     "client/docker/data",
     "project/*/plan",
     "app/plan",
+    "changes/plan",
 ];
 
 /// Routes that only plan if their body has `DryRun`.
-pub(super) const WITH_DRY_RUN: &[&str] = &["backup/prune", "backup/restore", "moves"];
+pub(super) const WITH_DRY_RUN: &[&str] = &["backup/prune", "backup/restore", "failovers", "moves"];
 
 /// Public routes whose feature knows the caller, and reports the event.
 pub(super) const REPORTED_BY_FEATURE: &[&str] = &["git/repository/*/webhook"];
@@ -50,7 +53,7 @@ pub(super) const ANY_METHOD: &[(&str, &str)] = &[
 pub(super) const READS: &[(&str, &str)] = &[
     ("var/**", "Reveal variable {name}"),
     ("vault/secret/**", "Reveal secret {name}"),
-    ("project/*?reveal=true", "Reveal the values of project {name}"),
+    ("project/*?reveal=true", "Reveal the values of app {name}"),
     ("data/download?backup=*", "Download {?path} from a backup of volume {?volume}"),
     ("data/download", "Download {?path} from volume {?volume}"),
     ("backup/key", "Reveal the recovery key"),
@@ -74,11 +77,13 @@ pub(super) const WRITES: &[(&str, &str)] = &[
     ("job/**/dispatch/payload", "Dispatch job {name}"),
     ("job/**/periodic/force", "Launch periodic job {name}"),
     ("job/**/scale", "Scale group {.Target.Group} of job {name} to {.Count}"),
-    ("project/*", "Save project {name}"),
-    ("project/*/stop", "Stop project {name}"),
-    ("project/*/start", "Start project {name}"),
-    ("project/*/restart", "Restart project {name}"),
-    ("app/install", "Install {.App} as project {.Name}"),
+    ("changes#Undo", "Undo a change of app {?job}"),
+    ("changes", "Change app {?job}"),
+    ("project/*", "Save app {name}"),
+    ("project/*/stop", "Stop app {name}"),
+    ("project/*/start", "Start app {name}"),
+    ("project/*/restart", "Restart app {name}"),
+    ("app/install", "Install {.App} as app {.Name}"),
     ("apps/index/*", "Save catalog index {name}"),
     ("apps/index/*/refresh", "Refresh catalog index {name}"),
     ("git/repository/*", "Save git repository {name}"),
@@ -200,6 +205,8 @@ pub(super) const WRITES: &[(&str, &str)] = &[
     ("updates/apply?tag=*", "Start updating job {.JobID} to tag {?tag}"),
     ("updates/apply", "Start updating job {.JobID}"),
     ("moves", "Start moving {.Job} {.Volume} to {.To}"),
+    ("failovers", "Start failing over job {.Job}"),
+    ("standby/discard", "Discard standby copy {?id}"),
     ("moves/cancel", "Cancel move {?id}"),
     ("moves/discard", "Discard the old copy of move {?id}"),
 ];
@@ -210,8 +217,8 @@ pub(super) const DELETES: &[(&str, &str)] = &[
     ("job/**", "Stop job {name}"),
     ("job/**/volume-claims", "Release the volumes of job {name}"),
     ("job/**/versions/*/tag", "Remove a version tag of job {name}"),
-    ("project/*?volumes=trash", "Delete project {name} and its volumes"),
-    ("project/*", "Delete project {name}"),
+    ("project/*?volumes=trash", "Delete app {name} and its volumes"),
+    ("project/*", "Delete app {name}"),
     ("apps/index/*", "Remove catalog index {name}"),
     ("git/repository/*", "Remove git repository {name}"),
     ("checklist", "Dismiss the checklist"),
