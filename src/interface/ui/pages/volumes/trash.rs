@@ -25,15 +25,14 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let in_use = api::decode::<v1::CopiesInUse>(response.clone())?.in_use;
     let TrashList { mut entries, errors } = api::decode(response)?;
     entries.reverse();
+    // Putting back needs the same role as deleting.
     let is_allowed = cx.api.may(v1::empty_trash()).await;
-    let may_undelete = cx.api.may(v1::restore_trash()).await;
     let (shown, pager) = paginate(cx, &entries);
     let head = html! {
         th { "Data" } th.optional { "Node" } th.optional.number { "Size" } th.optional { "Expires" }
         th.end { span.visually-hidden { "Actions" } }
     };
-    let rows =
-        html! { @for entry in shown { (row(entry, Rights { is_allowed, may_undelete }, cx.now)) } };
+    let rows = html! { @for entry in shown { (row(entry, is_allowed, cx.now)) } };
     let delete_all = Action::new("Empty the trash", format!("{URL}/empty"))
         .icon(Icon::TRASH)
         .field("all", true)
@@ -91,14 +90,7 @@ async fn progress(cx: &Context) -> Option<Markup> {
     Some(notice(tone, title, &paragraphs(&lines.collect::<Vec<_>>())))
 }
 
-/// What the user may do with the entries.
-#[derive(Clone, Copy)]
-struct Rights {
-    is_allowed: bool,
-    may_undelete: bool,
-}
-
-fn row(entry: &TrashEntry, Rights { is_allowed, may_undelete }: Rights, now: i64) -> Markup {
+fn row(entry: &TrashEntry, is_allowed: bool, now: i64) -> Markup {
     let name = cluster::name(&entry.name);
     let action = |label: &str, verb: &str| {
         Action::new(label, format!("{URL}/{verb}"))
@@ -122,7 +114,7 @@ fn row(entry: &TrashEntry, Rights { is_allowed, may_undelete }: Rights, now: i64
             td.optional.cluster-name { (cluster::name(&entry.node_name)) }
             td.optional.number { (format::bytes(entry.size_bytes)) }
             td.optional { (format::time(entry.expires.saturating_mul(NANOS_PER_SEC))) }
-            td.end { .buttons { (restore.allowed(is_allowed || (may_undelete && is_deleted))) (delete) } }
+            td.end { .buttons { (restore) (delete) } }
         }
     }
 }
