@@ -41,7 +41,7 @@ test("secrets and the terminal are refused", async ({ page, jobs }) => {
 
   const alloc = await jobs.running("redis");
   await open(page, `/ui/allocations/${alloc.ID}/terminal`);
-  await expect(page.getByText("Your token does not allow a terminal")).toBeVisible();
+  await expect(page.getByText("Your role does not allow a terminal")).toBeVisible();
   await expect(page.getByRole("button", { name: "Connect" })).toBeHidden();
   const messages = await page.evaluate(() => {
     const socket = new WebSocket(`ws://${location.host}${location.pathname}/socket`);

@@ -230,9 +230,9 @@ fn failure(error: &UiError) -> Markup {
     let (icon, title, text) = if refusal == Some(FileRefusal::Secret) {
         (Icon::LOCK, "This file is secret", "Only the task can read its secrets directory.")
     } else if error.is_denied() {
-        let text = "Reading files needs the capability read-fs in this namespace. Operators cannot \
-                    open an app with host access.";
-        (Icon::LOCK, "Your token does not allow this", text)
+        let text = "Reading files needs the role Operator, or the capability read-fs in this \
+                    namespace. Operators cannot open an app with host access.";
+        (Icon::LOCK, "Your role does not allow this", text)
     } else if refusal == Some(FileRefusal::Escapes) {
         (
             Icon::LOCK,

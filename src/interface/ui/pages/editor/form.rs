@@ -122,7 +122,7 @@ fn form(source: &Source, fields: &Markup, placeholder: &Markup, is_allowed: bool
 pub(crate) fn plan_button(is_allowed: bool) -> Markup {
     html! {
         button #plan-button.button.primary.end formnovalidate aria-keyshortcuts="Control+Enter" disabled[!is_allowed]
-            title=(if is_allowed { "Ctrl+Enter" } else { "Your token does not allow this" }) {
+            title=(if is_allowed { "Ctrl+Enter" } else { "Your role does not allow this" }) {
             (Icon::EYE) "Plan"
         }
     }
@@ -133,8 +133,8 @@ pub(crate) fn output(is_allowed: bool, above: &Markup, placeholder: &Markup) -> 
     html! {
         .run-output {
             @if !is_allowed {
-                (notice(Tone::Neutral, "Your token cannot run apps", &html! {
-                    p { "Planning and applying need the capability " code { "submit-job" } " in the namespace." }
+                (notice(Tone::Neutral, "Your role cannot run apps", &html! {
+                    p { "Planning and applying need the role Operator, or the capability " code { "submit-job" } " in the namespace." }
                 }))
             }
             (above)

@@ -126,7 +126,7 @@ fn summary(cx: &Context, draft: &Draft, parsed: &Parsed, plan: &JobPlan) -> Mark
                 input type="hidden" name="planned" value=(draft.digest());
                 input type="hidden" name="index" value=(plan.job_modify_index);
                 button #apply.button.primary formaction="/ui/jobs/apply" disabled[!is_allowed]
-                    title=[(!is_allowed).then_some("Your token does not allow this")] { (Icon::PLAY) "Apply" }
+                    title=[(!is_allowed).then_some("Your role does not allow this")] { (Icon::PLAY) "Apply" }
             }
             @if is_unchanged(plan) {
                 p.muted {

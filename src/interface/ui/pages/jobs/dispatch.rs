@@ -41,7 +41,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
                 @if job.stop {
                     span.muted { "Start the job first." }
                 } @else if !is_allowed {
-                    span.muted { "Your token does not allow this." }
+                    span.muted { "Your role does not allow this." }
                 }
             }
         }

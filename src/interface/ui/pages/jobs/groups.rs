@@ -77,7 +77,7 @@ fn row(
                 }
                 @if job.kind == "service" && !job.stop {
                     button.button.small type="button" data-open=(id) disabled[!may_scale]
-                        title=[(!may_scale).then_some("Your token does not allow this")] { (Icon::SCALE) "Scale" }
+                        title=[(!may_scale).then_some("Your role does not allow this")] { (Icon::SCALE) "Scale" }
                     @if may_scale { (scale_dialog(cx, &id, job, group)) }
                 }
             }

@@ -101,6 +101,11 @@ impl Assessed {
                 String::new()
             };
         }
+        let is_app =
+            self.is_project || job.description.starts_with(stead_model::project::DESCRIPTION);
+        // An app's finished services are not expected to run.
+        let finished = if is_app && running > 0 { job.count("complete") } else { 0 };
+        let expected = expected.saturating_sub(finished);
         match job.count("complete") {
             _ if job.stop || self.is_partial || expected + running == 0 => String::new(),
             complete if job.is_batch() && running == 0 => format!("{complete} of {expected} done"),

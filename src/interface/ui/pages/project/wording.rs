@@ -31,13 +31,15 @@ const PLACES: [(&str, &[&str]); 12] = [
     ("the Nodes page", &["node status", "node drain", "node eligibility"]),
 ];
 
-const PHRASES: [(&str, &str); 6] = [
+const PHRASES: [(&str, &str); 8] = [
     ("Raise `memory` in its `resources` block", "Raise its `mem_limit` in the Compose file"),
     (" with -to, or pass -old-access", ", or also return to the old domains"),
     ("the variable `nomad/jobs/", "the environment of `"),
     ("the variable nomad/jobs/", "the environment of "),
     ("`nomad/jobs/", "`"),
     ("task group", "task"),
+    ("for shutdown_delay of ", ""),
+    ("before killing the task", "before stopping the task"),
 ];
 
 /// Length of a shortened digest.
@@ -133,6 +135,10 @@ mod tests {
     fn terms_commands_and_digests_are_replaced() {
         for (text, expected) in [
             ("Task `job` of a job's tasks.", "Service `job` of an app's services."),
+            (
+                "Waiting for shutdown_delay of 1s before killing the task.",
+                "Waiting 1s before stopping the service.",
+            ),
             ("An allocation of job tasks", "A container of app tasks"),
             ("Run `stead undo -to 2 a`: no disk", "Use the History tab: no disk"),
             ("web:1@sha256:0123456789abcdef, b@0123456789ab", "web:1, b"),

@@ -112,8 +112,7 @@ impl Row<'_> {
     fn form(&self, id: &str) -> Markup {
         let (name, task) = (format::truncate(&self.action.name, 80), &self.task.name);
         let is_old = |alloc: &Allocation| alloc.version() != self.job.version;
-        let denied = "Your token needs the capability alloc-exec, and alloc-node-exec for a task \
-                      that is not isolated";
+        let denied = "This needs the role Operator, or Admin for a task with access to the host";
         let mut text = format!(
             "This runs “{}” in the task “{}” of the selected allocation.",
             self.command(),

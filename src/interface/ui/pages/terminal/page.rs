@@ -47,11 +47,10 @@ pub(super) async fn show(cx: &Context) -> Result<Page> {
             #terminal-unavailable { (not_running(&alloc)) }
         } @else if !is_allowed {
             #terminal-unavailable {
-                (empty(Icon::LOCK, "Your token does not allow a terminal", &html! {
+                (empty(Icon::LOCK, "Your role does not allow a terminal", &html! {
                     p {
-                        "It needs the capability " code { "alloc-exec" } " in this namespace, and "
+                        (NEEDED_ROLE) " A token needs the capability " code { "alloc-exec" } " in this namespace, and "
                         code { "alloc-node-exec" } " for a task that is not isolated."
-                        " Operators cannot open an app with host access."
                     }
                 }))
             }

@@ -104,7 +104,7 @@ pub(super) async fn card(cx: &Context, namespace: &str, path: &str) -> Result<Ma
         }
         @if implicit.is_empty() && granted.is_empty() && !is_secret {
             p.muted {
-                @if cx.acl == Acl::Everything { "No job has access." } @else { "Your token sees no such job, but it cannot read all policies." }
+                @if cx.acl == Acl::Everything { "No job has access." } @else { "No such job was found, but your role cannot read all policies." }
                 " A job reads "
                 code { "nomad/jobs/<job>" } " and the paths of its groups and tasks. Any other path needs a "
                 a href="/ui/access" { "policy" } " that is attached to the job."

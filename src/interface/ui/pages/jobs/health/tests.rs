@@ -211,6 +211,18 @@ proptest! {
 }
 
 #[test]
+fn an_app_does_not_count_a_finished_service_as_missing() {
+    for (status, expected) in [("complete", "1 running"), ("failed", "1 of 2 running")] {
+        let job = report(json!({ "Desired": 2, "Counts": { "running": 1, status: 1 } }));
+        let mut one =
+            crate::pages::jobs::report::Assessed::new(crate::api::decode(job).unwrap(), NOW);
+        assert_eq!(one.progress(), "1 of 2 running");
+        one.mark_as_project(NOW);
+        assert_eq!(one.progress(), expected);
+    }
+}
+
+#[test]
 fn a_project_may_have_finished_services_and_quotes_no_job_version() {
     let project = |changes| assess_as(&crate::api::decode(report(changes)).unwrap(), true, NOW);
     let finished = json!({ "Desired": 2, "Counts": { "running": 1, "complete": 1 } });
