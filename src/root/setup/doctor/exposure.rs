@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use stead_client::{closed_ports, journal, undeclared_ports};
 use stead_config::Config;
 use stead_model::exposure::is_public;
+use stead_model::port_binding::is_route;
 use stead_network::audit::{self, PublicPort};
 use stead_network::port_owner::{self, PortOwnerInfo};
 use stead_network::types::Protocol;
@@ -40,7 +41,7 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
     };
     ports.retain(|number, port| !is_private_listener(config, *number, port));
     let own = agent_ports(config, &public, &mut ports);
-    let jobs = job_ports(config);
+    let jobs = job_ports(config, |_| true);
     let mut findings: Vec<Finding> = Vec::new();
     for (number, port) in &ports {
         let (text, owner) = (describe(*number, port), own.get(number).or_else(|| jobs.get(number)));
@@ -62,7 +63,7 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
             good(CHECK, found)
         });
     }
-    findings.extend(closed(config, &jobs, &ports));
+    findings.extend(closed(config, &ports));
     let mut addresses = join(&public);
     let jobs = node.map(undeclared_ports::bypassing_jobs).unwrap_or_default();
     if !jobs.is_empty() {
@@ -83,11 +84,7 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
 
 /// Describes the ports of jobs that are not `public`. Only a web server's are a warning, because
 /// most others are meant for a private network.
-fn closed(
-    config: &Config,
-    declared: &BTreeMap<u16, String>,
-    public: &BTreeMap<u16, PublicPort>,
-) -> Vec<Finding> {
+fn closed(config: &Config, public: &BTreeMap<u16, PublicPort>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (task, ports) in config.client.iter().flat_map(|it| closed_ports::of_node(&it.node)) {
         let found = format!("{task}: {}", ports.text);
@@ -97,6 +94,8 @@ fn closed(
             good(CHECK, format!("{found}; {}", ports.hint))
         });
     }
+    // The port of a route is only for the ingress.
+    let declared = job_ports(config, |label| !is_route(label));
     let private = declared.iter().filter(|(number, _)| !public.contains_key(number));
     let private: Vec<&str> = private.map(|(_, name)| name.as_str()).collect();
     if !private.is_empty() {
@@ -147,13 +146,13 @@ fn is_private_listener(config: &Config, number: u16, port: &PublicPort) -> bool 
         && port.protocols.first().zip(port.addresses.first()).is_some_and(is_stead)
 }
 
-/// Returns the job and label of each host port of the node's running allocations.
-pub(super) fn job_ports(config: &Config) -> BTreeMap<u16, String> {
+/// Returns the job and label of each selected host port of the node's running allocations.
+pub(super) fn job_ports(config: &Config, keep: fn(&str) -> bool) -> BTreeMap<u16, String> {
     let journal = config.client.as_ref().map(|client| client.node.state_dir.join("client.db"));
     let recovered = journal.and_then(|path| journal::inspect(&path)).unwrap_or_default();
     let mut ports: BTreeMap<u16, BTreeSet<String>> = BTreeMap::new();
     for (row, _) in recovered.allocs.values().filter(|(row, _)| !row.ended) {
-        for port in &row.alloc.allocated_resources.shared.ports {
+        for port in row.alloc.allocated_resources.shared.ports.iter().filter(|it| keep(&it.label)) {
             let name = format!("port `{}` of job `{}`", port.label, row.alloc.job_id);
             // Jobs can use the same number in different host networks.
             ports.entry(port.value).or_default().insert(name);

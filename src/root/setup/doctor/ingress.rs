@@ -21,7 +21,7 @@ pub(super) fn findings(config: &Config, paths: &[PathBuf]) -> Vec<Finding> {
     if !config.ingress.enabled || config.client.is_none() {
         return Vec::new();
     }
-    let (is_running, jobs) = (is_running(config), exposure::job_ports(config));
+    let (is_running, jobs) = (is_running(config), exposure::job_ports(config, |_| true));
     let (mut findings, mut bound) = (Vec::new(), Vec::new());
     let udp = udp_entry_points(config, paths).unwrap_or_default();
     let tcp = config.ingress.entry_points.iter().map(|entry| (entry, Protocol::Tcp));
