@@ -1,21 +1,23 @@
 //! Finds the tasks that a change starts with new code, and keeps the old code available.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use stead_api_client::v1;
 use stead_backup::feature::node::change as remote;
+use stead_compose::calls;
 use stead_compose::record::Source;
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
-use stead_model::{NodeId, Task, image_pin};
+use stead_model::{Job, NodeId, Task, image_pin};
 use stead_plan::point::Image;
 use stead_plan::version::Version;
 use stead_project::Record;
 use stead_sys::error::{Error, ErrorKind};
 
 use crate::journal::Scope;
-use crate::{Changes, Part, node};
+use crate::{Changes, Part, data, node};
 
 /// A change must stay possible while its node does not respond.
 pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,6 +72,36 @@ pub(crate) async fn resolve(
         image.id = id.cloned().unwrap_or_default();
     }
     part.after.images = images;
+}
+
+/// Returns the `VOLUME` paths in the old images of the tasks whose mounts change, by task. Omits an
+/// image that its node does not describe.
+pub(crate) async fn image_paths(
+    cx: &Changes,
+    store: &Store,
+    before: &Version,
+    job: &Job,
+) -> BTreeMap<String, Vec<String>> {
+    let mut found = BTreeMap::new();
+    let Some(node) = data::nodes(store, &before.job).first().and_then(|id| node(store, id).ok())
+    else {
+        return found;
+    };
+    let id = node.id.to_string();
+    for task in stead_plan::data::remounted(&before.job, job) {
+        let Some(image) = image_pin::image_of(task) else { continue };
+        let platform = task.config.as_ref().and_then(|it| it.get("platform")?.as_str());
+        let query = [
+            ("image", image),
+            ("platform", platform.unwrap_or_default()),
+            ("node_id", id.as_str()),
+        ];
+        let target = calls::inspect_image().query(&query).target();
+        let sent = cx.get_node::<calls::Image>(&node, v1::without_version(&target));
+        let Ok(inspected) = tokio::time::timeout(NODE_TIMEOUT, sent).await else { break };
+        found.extend(inspected.ok().map(|it| (task.name.clone(), it.volumes)));
+    }
+    found
 }
 
 /// Returns the parts of a task, other than its image, that select the program.

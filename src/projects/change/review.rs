@@ -178,6 +178,7 @@ impl Review<'_> {
             }
             data::select_stopped(&mut scope, job, &renewed, self.journal.data.is_undo);
             facts.stray_files = self.stray_files(job, &scope, &replaced).await;
+            facts.image_paths = Box::pin(code::image_paths(cx, store, before, job)).await;
             let mut risks = compare::risks(&before.job, job, &facts);
             risks.retain(|it| {
                 self.points.is_empty()

@@ -30,6 +30,8 @@ pub struct Facts {
     pub requested_ports: Vec<String>,
     /// The named and dynamic volumes that exist in the namespace, if they are known.
     pub volumes: Option<BTreeSet<String>>,
+    /// The `VOLUME` paths of the old image, by task. Only [`data::remounted`] tasks need them.
+    pub image_paths: BTreeMap<String, Vec<String>>,
     /// Whether the data goes back with the code.
     pub returns_data: bool,
     /// The tasks whose code the history shows to precede the running code.
@@ -162,7 +164,7 @@ fn hint(kind: Kind, origin: Origin) -> &'static str {
             "to keep it closed, set `x-stead-login`, or the labels and ports as before"
         }
         (Kind::DetachesData, _) => {
-            "to keep using the data, undo the renaming of the volume, its service or its path"
+            "to keep using the data, keep the earlier names and mounts, or copy it over"
         }
         (Kind::NewRights, _) => "continue only if you trust the image with that access",
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use stead_model::bind_mount::bind_mounts;
 use stead_model::named_volume::{self, Backing};
-use stead_model::{Job, TaskGroup, host_volume, image_volume, project};
+use stead_model::{Job, Task, TaskGroup, host_volume, image_volume, project};
 
 use crate::compare::Facts;
 use crate::service::Service;
@@ -98,12 +98,55 @@ fn mounts<'a>(service: Service<'a>, facts: &Facts) -> Vec<Mount<'a>> {
     found
 }
 
+/// Returns the paths at which a task mounts anything.
+fn targets(service: Service<'_>) -> BTreeSet<&str> {
+    let blocks = service.option("mount").iter().chain(service.option("mounts"));
+    let entries = service.option("volumes").iter().filter_map(|it| it.as_str()?.split(':').nth(1));
+    let requested = service.task.volume_mounts.iter().map(|it| it.destination.as_str());
+    blocks.filter_map(|it| it["target"].as_str()).chain(entries).chain(requested).collect()
+}
+
+/// Returns the tasks of `old` that have mounts at other paths in `new`.
+pub fn remounted<'a>(old: &'a Job, new: &'a Job) -> Vec<&'a Task> {
+    Service::all(old)
+        .filter(|it| it.find_in(new).is_some_and(|next| targets(next) != targets(*it)))
+        .map(|it| it.task)
+        .collect()
+}
+
+/// Returns the data that a `VOLUME` path loses when a mount starts or ceases to cover it.
+fn displaced(old: Service<'_>, new: Service<'_>, facts: &Facts) -> Vec<PathBuf> {
+    let volume = PathBuf::from(image_volume::name(old.job, &old.group.name, &old.task.name, 0));
+    let (before, after, mut found) = (mounts(old, facts), mounts(new, facts), Vec::new());
+    for path in facts.image_paths.get(&old.task.name).into_iter().flatten() {
+        let path = Path::new("/").join(path);
+        let covers = |target: &str| !target.is_empty() && path.starts_with(target);
+        let was_covered = targets(old).into_iter().any(covers);
+        // With `volumes_from`, a service mounts the paths of its own image's volume.
+        let is_lent = after.iter().any(|it| covers(it.target) && it.source.starts_with(&volume));
+        if is_lent || was_covered == targets(new).into_iter().any(covers) {
+            continue;
+        }
+        for mount in before.iter().filter(|it| it.is_data) {
+            let is_lost = if was_covered {
+                covers(mount.target) && !after.iter().any(|it| mount.source.starts_with(&it.source))
+            } else {
+                mount.source == volume
+            };
+            found.extend(is_lost.then(|| mount.source.clone()));
+        }
+    }
+    found
+}
+
 /// Returns the data that `new` no longer mounts, or that a service exchanges for other data.
 pub(crate) fn detached(old: &Job, new: &Job, facts: &Facts) -> BTreeSet<PathBuf> {
     let all: Vec<_> = Service::all(new).flat_map(|it| mounts(it, facts)).collect();
     let mut found = BTreeSet::new();
     for service in Service::all(old) {
-        let own = service.find_in(new).map(|it| mounts(it, facts)).unwrap_or_default();
+        let next = service.find_in(new);
+        found.extend(next.map(|it| displaced(service, it, facts)).unwrap_or_default());
+        let own = next.map(|it| mounts(it, facts)).unwrap_or_default();
         for Mount { source, target, .. } in
             mounts(service, facts).into_iter().filter(|it| it.is_data)
         {

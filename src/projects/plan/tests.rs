@@ -110,6 +110,37 @@ fn facts_decide_about_a_new_domain_and_the_volume_of_an_image() {
 }
 
 #[test]
+fn a_mount_over_the_volume_of_an_image_detaches_its_data() {
+    let volume = image_volume::name_in_project("app", "web", 0);
+    let mut facts = Facts {
+        volumes: Some([volume.clone(), "app_a".to_owned()].into()),
+        image_paths: [("web".to_owned(), vec!["/srv/data/".to_owned()])].into(),
+        ..Facts::default()
+    };
+    let with = |mounts: &str| job("web", &format!("volumes: [{mounts}]"), &[]);
+    for (old, new, expected) in [
+        ("", "'a:/srv/data'", Some(volume.as_str())),
+        ("", "'./a:/srv/data'", Some(volume.as_str())),
+        ("", "'a:/srv'", Some(volume.as_str())),
+        ("", "'a:/srv/database', './a.conf:/srv/data/a.conf'", None),
+        ("'a:/srv/data'", "'a:/srv/data', 'b:/b'", None),
+        ("'a:/srv/data'", "", Some("app_a")),
+        // The other service still mounts this directory.
+        ("'./db:/srv/data'", "", Some("/srv/app/db")),
+        ("'./db:/other'", "", None),
+    ] {
+        let (before, after) = (with(old), with(new));
+        assert_eq!(crate::data::remounted(&before, &after).len(), 1);
+        let found = risks(&before, &after, &facts);
+        let found: Vec<_> = found.iter().map(|it| (it.kind, it.subject.as_str())).collect();
+        let expected = expected.map(|it| (Kind::DetachesData, it));
+        assert_eq!(found, Vec::from_iter(expected), "{old} to {new}");
+    }
+    facts.volumes = Some([].into());
+    assert_eq!(risks(&with(""), &with("'a:/srv/data'"), &facts), []);
+}
+
+#[test]
 fn only_versions_of_one_repository_have_an_order() {
     assert!(is_downgrade("pg:17-alpine@sha256:1", "docker.io/library/pg:16.4"));
     for (from, to) in
