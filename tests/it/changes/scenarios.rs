@@ -22,6 +22,11 @@ fn a_commit_that_renames_a_volume_is_held() {
 }
 
 #[test]
+fn a_mount_over_the_volume_of_an_image_is_a_risk() {
+    run("covered-volume", "");
+}
+
+#[test]
 fn a_renamed_service_keeps_its_updated_tag() {
     run("renamed-service", "");
 }
