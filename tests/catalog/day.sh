@@ -41,7 +41,7 @@ day() {
   prints '^web  *Up' app status "$1"
   prints 'release one' app logs -n 5 "$1" web
   app env "$1" TITLE=Holidays
-  prints TITLE=Holidays app exec "$1" env
+  prints TITLE=Holidays app exec "$1" sh -c 'env | grep TITLE'
   echo 'echo before >/data/index.html' | app exec "$1"
   app domain "$1" "web:80=$1.internal"
   eventually prints before web "https://$1.internal"
