@@ -40,6 +40,7 @@ for release in "${releases[@]}"; do
     (cd "$dir/source" && document "$released")
   fi
   echo "comparing with the released commit $release"
+  # The release type is fixed, because a new 0.x version would otherwise permit every break.
   "$checker" semver-checks --baseline-rustdoc "$released" --current-rustdoc "$dir/current.json" --release-type minor || status=$?
 done
 exit "$status"
