@@ -5,7 +5,7 @@ use std::process::Command;
 
 use stead_testkit::{require_program, require_root, skip};
 
-use crate::{STEAD, scripts};
+use crate::{STEAD, remote, scripts};
 
 /// Exit status of `tests/released.sh` for a binary that has not been built.
 const UNAVAILABLE: i32 = 69;
@@ -43,4 +43,11 @@ fn features_wait_for_the_last_server() {
 #[test]
 fn an_older_node_gets_no_setting_that_it_would_ignore() {
     scenario("nodes");
+}
+
+#[test]
+fn upgrade_from_0_3_0_loses_no_request_and_keeps_all_data() {
+    if let Some(before) = binary("0.3.0") {
+        remote::scenario("apps", Some(&before));
+    }
 }

@@ -7,7 +7,7 @@ use stead_testkit::{require_program, require_root};
 
 use crate::{STEAD, released, scripts};
 
-fn scenario(name: &str, before: Option<&Path>) {
+pub(crate) fn scenario(name: &str, before: Option<&Path>) {
     let programs = ["busybox", "jq", "openssl", "ssh", "sshd", "strip", "sudo"];
     if require_root() && programs.into_iter().all(require_program) {
         let before = format!("STEAD_TEST_BEFORE={}", before.and_then(Path::to_str).unwrap_or(""));
