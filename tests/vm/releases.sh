@@ -21,16 +21,16 @@ patch_binary() { # TEXT REPLACEMENT COPY : both texts have the same length
 
 # Writes each of these versions as a binary NAME and as a package NAME.deb:
 #
-#   old     0.2.0, with the package scripts of that release
+#   old     0.3.0, with the package scripts of that release
 #   stead   the binary under test
 #   hangs   its agent runs and replaces the proxy, but never reports to systemd that it has started
 #   exits   the binary installs a unit with an invalid flag, and the package has a truncated binary
 release_versions() { # DIRECTORY
   local old tree=$work/package
   local -x DPKG_DEB_COMPRESSOR_TYPE=none
-  old=$(bash tests/released.sh 0.2.0)
+  old=$(bash tests/released.sh 0.3.0)
   machine_binary "$old" "$1/old"
-  git archive --prefix=old/ 1796417 systemd cni LICENSE | tar --extract --directory "$work"
+  git archive --prefix=old/ a08eabb | tar --extract --directory "$work"
   bash "$work/old/systemd/package.sh" "$1/old" "$work/old"
   mv "$work"/old/*.deb "$1/old.deb"
 

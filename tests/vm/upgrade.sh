@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs as root in the VM that run.sh boots. Upgrades 0.2.0 under load to the versions of releases.sh, with `stead setup`, or
+# Runs as root in the VM that run.sh boots. Upgrades 0.3.0 under load to the versions of releases.sh, with `stead setup`, or
 # with the package if the kernel has the argument stead.method=package. The run with `setup` ends in a power cut during an
 # upgrade, and needs a second boot.
 # shellcheck disable=SC2317 # the functions are called through ok and until_ok
@@ -74,7 +74,7 @@ check_refusal() {
 check_upgrade() {
   rm -rf /var/lib/stead/server/upgrades
   start_load
-  ok "$(command_for stead) upgrades" prints 0 'Replaced version 0.2.0' "$(command_for stead)"
+  ok "$(command_for stead) upgrades" prints 0 'Replaced version 0.3.0' "$(command_for stead)"
   check_version stead
   check_load
   ok "  a snapshot was saved" stead operator snapshot inspect /var/lib/stead/server/upgrades/*
@@ -112,10 +112,10 @@ if [ -e $binary ]; then
   finish
 fi
 
-say "upgrades from 0.2.0 by $method"
+say "upgrades from 0.3.0 by $method"
 create_owner
 create_project
-ok "0.2.0 is installed" as_owner "$(command_for old)"
+ok "0.3.0 is installed" as_owner "$(command_for old)"
 start_project -domain "web=$domain"
 ok "a variable is stored" stead var put before text=kept
 until_ok "the project is on HTTPS" serves_https
