@@ -6,6 +6,7 @@
 #   run.sh full AREA…     What the full tier adds for these areas
 #   run.sh only TEXT…     The tests of any tier whose names contain one of these texts
 #   run.sh build          Only compiles and installs what the default tier needs
+#   run.sh compile        Only compiles
 #
 # Fails if a test fails or leaves anything on the host, and with $CI also on an unexpected skip. As root, it installs missing
 # packages, and the tests that create containers and networks run too.
@@ -13,8 +14,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 if [ $# = 0 ]; then set -- default; fi
 case "$*" in
-  default | build | full | 'full '* | 'only '*) ;;
-  *) sed -n '2,8s/^# \?//p' "$0" >&2; exit 2 ;;
+  default | build | compile | full | 'full '* | 'only '*) ;;
+  *) sed -n '2,9s/^# \?//p' "$0" >&2; exit 2 ;;
 esac
 
 work=$(mktemp -d)
@@ -72,6 +73,7 @@ run_doctests() {
   if [[ $metadata == *'"doctest":true'* ]]; then cargo test --locked --workspace --doc; fi
 }
 
+if [ "$1" = compile ]; then compile; exit; fi
 if [ "$(id -u)" = 0 ]; then bash tests/packages.sh build; fi
 bash tests/prepare.sh "$1" >"$work/prepare" 2>&1 &
 preparation=$!
