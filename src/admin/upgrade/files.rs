@@ -79,7 +79,7 @@ pub(crate) fn previous(binary: &str) -> PathBuf {
 /// Returns the health before an interrupted upgrade, or else stores and returns `current`.
 pub(crate) fn baseline(current: Health) -> anyhow::Result<Health> {
     let stored = fs::read(BASELINE).unwrap_or_default();
-    if let Ok(earlier) = serde_json::from_slice::<Health>(&stored) {
+    if let Ok(earlier) = stead_sys::json::from_slice::<Health>(&stored) {
         return Ok(earlier);
     }
     write_atomic(Path::new(BASELINE), &serde_json::to_vec(&current)?, 0o600)

@@ -102,7 +102,9 @@ pub fn attribute_text(attribute: &Value) -> Option<String> {
 impl NodeDevice {
     /// Returns the instances, without malformed ones.
     pub fn parsed_instances(&self) -> impl Iterator<Item = Instance> + '_ {
-        self.instances.iter().filter_map(|instance| Instance::deserialize(instance).ok())
+        self.instances
+            .iter()
+            .filter_map(|instance| stead_sys::json::from_ref::<Instance>(instance).ok())
     }
 
     /// Returns `vendor/type/model`.

@@ -114,7 +114,7 @@ fn read<T: DeserializeOwned + Default>(entry: &job_meta::Entry<'_>) -> Result<T,
     if text.len() > MAX_META_BYTES {
         return Err(format!("invalid meta `{key}`: expected at most {MAX_META_BYTES} bytes"));
     }
-    serde_json::from_str(text).map_err(|error| format!("invalid meta `{key}`: {error}"))
+    stead_sys::json::from_str(text).map_err(|error| format!("invalid meta `{key}`: {error}"))
 }
 
 impl Names {

@@ -390,7 +390,7 @@ pub struct Secret {
 impl Secret {
     /// Reads an item of [`Task::secrets`].
     pub fn of(block: &Value) -> Self {
-        Self::deserialize(block).unwrap_or_default()
+        stead_sys::json::from_ref(block).unwrap_or_default()
     }
 
     /// Returns a string in the provider's `config`.

@@ -130,7 +130,7 @@ pub fn encode(message: &impl Serialize) -> Result<Value, CallError> {
 /// Decodes a request or response.
 pub fn decode<T: DeserializeOwned>(message: Value) -> Result<T, CallError> {
     // The parser's error can quote the message, which may hold secrets.
-    serde_json::from_value(message).map_err(|_| {
+    stead_sys::json::from_value(message).map_err(|_| {
         let text = "failed to decode a volume call; hint: run the same version on all agents";
         CallError::Invalid(text.to_owned())
     })

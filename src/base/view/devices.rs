@@ -16,7 +16,7 @@ pub fn stats_of<'a>(stats: &'a Value, id: &str) -> &'a Value {
 
 /// Formats one statistic, as in `512 / 8192 MiB`. Returns `None` if it has no value.
 pub fn stat_text(value: &Value) -> Option<String> {
-    Stat::deserialize(value).ok()?.text()
+    stead_sys::json::from_ref::<Stat>(value).ok()?.text()
 }
 
 /// One statistic of a device.
@@ -34,7 +34,8 @@ pub struct Stat {
 impl Stat {
     /// Returns the summary of an instance, and its named statistics in the order of the response.
     pub fn of_instance<'a>(stats: &'a Value, id: &str) -> (Self, Vec<(&'a str, Self)>) {
-        let (own, read) = (stats_of(stats, id), |it| Self::deserialize(it).unwrap_or_default());
+        let (own, read) =
+            (stats_of(stats, id), |it| stead_sys::json::from_ref::<Self>(it).unwrap_or_default());
         let named = own["Stats"]["Attributes"].as_object().into_iter().flatten();
         (read(&own["Summary"]), named.map(|(name, it)| (name.as_str(), read(it))).collect())
     }

@@ -96,7 +96,7 @@ pub fn json_body(value: &impl Serialize) -> Body {
 
 /// Reads and decodes the body of a response.
 pub async fn read_json<T: DeserializeOwned>(body: Body) -> NodeApiResult<T> {
-    serde_json::from_slice(&read(body).await?)
+    stead_sys::json::from_slice(&read(body).await?)
         .map_err(|error| fail(ErrorKind::Internal, format!("invalid response: {error}")))
 }
 

@@ -189,7 +189,7 @@ impl Context {
         let sent = node.upstream().ingress_call(&id, method, json!(request), timeout);
         let response = sent.await.map_err(|error| fail(error.kind, error.reason))?;
         // The decoder's message could quote a key.
-        serde_json::from_value(response)
+        stead_sys::json::from_value(response)
             .map_err(|_| fail(ErrorKind::Internal, format!("invalid response to `{method}`")))
     }
 

@@ -67,7 +67,7 @@ pub fn respond(value: &impl Serialize) -> NodeApiResult<FeatureResponse> {
 
 /// Decodes the JSON body of a request. Omits the parser's message, which can quote a secret.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> NodeApiResult<T> {
-    serde_json::from_slice(body).map_err(|error| {
+    stead_sys::json::from_slice(body).map_err(|error| {
         let (line, column) = (error.line(), error.column());
         fail(ErrorKind::Invalid, format!("invalid request body at line {line}, column {column}"))
     })

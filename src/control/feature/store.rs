@@ -163,7 +163,7 @@ fn encode(path: &str, value: &impl Serialize) -> NodeApiResult<Items> {
 
 fn decode<T: DeserializeOwned>(path: &str, items: &Items) -> NodeApiResult<T> {
     let json = items.get(ITEM).map_or("", String::as_str);
-    serde_json::from_str(json).map_err(|cause| invalid_record(path, &cause))
+    stead_sys::json::from_str(json).map_err(|cause| invalid_record(path, &cause))
 }
 
 /// Omits the parser's message, which can quote a secret.

@@ -177,7 +177,7 @@ async fn look_up(cx: &Context, token: &str) -> Option<(String, String)> {
     let request = request.body(Body::empty()).ok()?;
     let response = cx.forward(Destination::Servers, request).await.ok()?;
     let body = axum::body::to_bytes(response.into_body(), MAX_TOKEN_BYTES).await.ok()?;
-    let Token { name, accessor } = serde_json::from_slice(&body).ok()?;
+    let Token { name, accessor } = stead_sys::json::from_slice(&body).ok()?;
     Some((name, accessor))
 }
 

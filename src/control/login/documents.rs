@@ -27,5 +27,5 @@ stead_api_client::views! { "snake_case"
 
 /// Reads an object, whose keys are case-sensitive. Any other value has no fields.
 pub(crate) fn read<T: DeserializeOwned + Default>(json: &Value) -> T {
-    T::deserialize(json).ok().filter(|_| json.is_object()).unwrap_or_default()
+    stead_sys::json::from_ref::<T>(json).ok().filter(|_| json.is_object()).unwrap_or_default()
 }

@@ -58,7 +58,7 @@ impl Catalog {
         }
         for (id, copies) in copies {
             let json = catalog.read_first_intact(session, id, &copies).await?;
-            let parsed = json.and_then(|json| serde_json::from_slice::<Document>(&json).ok());
+            let parsed = json.and_then(|json| stead_sys::json::from_slice::<Document>(&json).ok());
             match parsed.filter(|it| it.manifest.format <= manifest::FORMAT && it.manifest.id == id)
             {
                 Some(Document { manifest, details }) => {
@@ -89,7 +89,7 @@ impl Catalog {
                 self.outdated.insert(id.to_owned());
                 let json =
                     unless_lost(session.read(&copy.id, spare::PATH, spare::MAX_BYTES).await)?;
-                let spare = json.and_then(|json| serde_json::from_slice::<Spare>(&json).ok());
+                let spare = json.and_then(|json| stead_sys::json::from_slice::<Spare>(&json).ok());
                 spare.map(|spare| spare.manifest.into_bytes())
             };
             if json.is_some() {

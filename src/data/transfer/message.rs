@@ -105,7 +105,7 @@ impl Header {
         if self.tag == RECORDS_TAG {
             return Ok(Frame::Records(payload));
         }
-        Ok(Frame::Control(serde_json::from_slice(&payload)?))
+        Ok(Frame::Control(stead_sys::json::from_slice(&payload)?))
     }
 }
 

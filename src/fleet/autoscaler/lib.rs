@@ -28,7 +28,7 @@ pub mod settings {
 pub fn fuzz(text: &str) {
     let values = prometheus::values(reqwest::StatusCode::OK, text.as_bytes());
     let reading = decision::Reading::Values(values.unwrap_or_else(|_| vec![f64::MAX]));
-    let json = serde_json::from_str(text).unwrap_or_default();
+    let json = stead_sys::json::from_str(text).unwrap_or_default();
     for policy in policy::from_file("", &json, &settings::Settings::default()).iter().flatten() {
         let count = decision::decide(policy, 1, &vec![reading.clone(); policy.checks.len()]).count;
         assert!((policy.min..=policy.max).contains(&count));

@@ -136,7 +136,7 @@ impl Api {
             let body = self.call(&action, Method::GET, kind, &query, None).await?;
             let invalid =
                 |_| ApiError::Uncertain(format!("Hetzner returned an invalid list of {kind}"));
-            all.extend(Vec::<T>::deserialize(&body[kind]).map_err(invalid)?);
+            all.extend(stead_sys::json::from_ref::<Vec<T>>(&body[kind]).map_err(invalid)?);
             if view::<Page>(body)?.meta.pagination.next_page.is_none() {
                 return Ok(all);
             }
@@ -243,7 +243,8 @@ impl Api {
             }
             bytes.extend_from_slice(&chunk);
         }
-        let body = if bytes.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&bytes) };
+        let body =
+            if bytes.is_empty() { Ok(Value::Null) } else { stead_sys::json::from_slice(&bytes) };
         if response.status().is_success() {
             return body.map_err(|_| uncertain("the response is not JSON"));
         }

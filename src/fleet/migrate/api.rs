@@ -198,7 +198,7 @@ fn successful(reply: Reply) -> Result<Reply> {
 
 /// Decodes a body. The error has a position and no content, which could be secret.
 fn json(reply: &Reply) -> Result<Value> {
-    serde_json::from_slice(&reply.body)
+    stead_sys::json::from_slice(&reply.body)
         .map_err(|error| ApiError::Invalid(format!("the response is not JSON: {error}")))
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use serde::Deserialize as _;
 use serde_json::Value;
 use stead_api_client::v1;
 use stead_model::consul::{
@@ -74,10 +73,10 @@ async fn key(consul: Reader<'_>, stead: Reader<'_>, name: &str) -> Result<Option
     let found = consul.get(api::below(source::kv(), name)).await?;
     let Some(source) = found.get(0) else { return Ok(None) };
     // The error of the decoder could quote the value.
-    let pair = KvPair::deserialize(source)
+    let pair = stead_sys::json::from_ref::<KvPair>(source)
         .map_err(|_| ApiError::Invalid("the response is not a key of Consul".to_owned()))?;
     let (current, index) = stead.get_indexed(&v1::consul_key(name).target()).await?;
-    let is_equal = KvPair::deserialize(&current)
+    let is_equal = stead_sys::json::from_ref::<KvPair>(&current)
         .is_ok_and(|current| current.value == pair.value && current.flags == pair.flags);
     let put = v1::put_consul_key(name).with("flags", &pair.flags.to_string());
     Ok(Some(Object {
@@ -101,7 +100,7 @@ async fn services(consul: Reader<'_>, stead: Reader<'_>, plan: &mut Plan) -> Res
                 is_external(&api::decode(service.clone()).unwrap_or_default())
             });
         }
-        let decoded = Option::<NodeServices>::deserialize(&found)
+        let decoded = stead_sys::json::from_ref::<Option<NodeServices>>(&found)
             .map_err(|error| ApiError::Invalid(format!("invalid node {name:?}: {error}")));
         let Some(NodeServices { node, services }) = plan.listed(SERVICE, decoded)? else {
             continue;

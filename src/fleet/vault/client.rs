@@ -100,7 +100,7 @@ impl Client {
     pub async fn health(&self) -> Result<Health, Error> {
         let root = self.in_namespace("");
         let body = root.get("sys/seal-status", &BTreeMap::new()).await?;
-        let health = body.and_then(|body| Health::deserialize(body).ok());
+        let health = body.and_then(|body| stead_sys::json::from_value::<Health>(body).ok());
         let health = health.filter(|health| !health.version.is_empty() || health.sealed);
         health.ok_or_else(|| Error::Response("the seal status is missing".to_owned()))
     }

@@ -22,7 +22,7 @@ pub(super) fn read(
         return Err(Failure::new(format!("{context}: the file is empty")));
     }
     if is_json {
-        return serde_json::from_str(&text)
+        return stead_sys::json::from_str(&text)
             .map_err(|error| Failure::with_context(&context, &error));
     }
     let source = Source::new(path, text);

@@ -128,7 +128,7 @@ impl Api {
     /// Returns the caller's permissions. Fails if the token is invalid.
     pub(crate) async fn acl(&self) -> Result<Acl> {
         let body = bytes(self.authorize(v1::regions().json()).await?).await?;
-        serde_json::from_slice(&body).map_err(|error| unexpected(&error))
+        stead_sys::json::from_slice(&body).map_err(|error| unexpected(&error))
     }
 
     async fn authorize(&self, call: Call) -> Result<Response<Body>> {
@@ -183,7 +183,7 @@ pub(crate) async fn json(response: Response<Body>) -> Result<Value> {
     if body.trim_ascii().is_empty() {
         return Ok(Value::Null);
     }
-    serde_json::from_slice(&body).map_err(|error| unexpected(&error))
+    stead_sys::json::from_slice(&body).map_err(|error| unexpected(&error))
 }
 
 fn unexpected(error: &dyn std::fmt::Display) -> UiError {

@@ -73,7 +73,7 @@ impl Routes {
     /// Fails if the servers cannot decide.
     async fn check(&self, body: Body) -> Result<Verdict> {
         let body = axum::body::to_bytes(body, MAX_CHECK_BYTES).await.unwrap_or_default();
-        let check: Check = serde_json::from_slice(&body)
+        let check: Check = stead_sys::json::from_slice(&body)
             .map_err(|error| UiError::invalid(format!("Invalid check: {error}.")))?;
         let secret = match &check.encrypted_for {
             Some(authority) => self.key.redeem(authority, &check.token).await?,

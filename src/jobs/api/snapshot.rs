@@ -116,7 +116,7 @@ impl<R: Read> Snapshot<R> {
             if is_gzip { damaged(&error) } else { SnapshotError::Other }
         })?;
         let manifest: Manifest =
-            serde_json::from_slice(&first).map_err(|_| SnapshotError::Other)?;
+            stead_sys::json::from_slice(&first).map_err(|_| SnapshotError::Other)?;
         match manifest.format {
             0 => Err(SnapshotError::Other),
             1..=FORMAT => Ok(Self { manifest, lines, tally: Some(Tally::default()) }),
@@ -143,7 +143,7 @@ impl<R: Read> Iterator for Snapshot<R> {
             Ok(line) => line,
             Err(error) => return Some(Err(damaged(&error))),
         };
-        let row: StoredRow = match serde_json::from_slice(&line) {
+        let row: StoredRow = match stead_sys::json::from_slice(&line) {
             Ok(row) => row,
             Err(error) => return Some(Err(damaged(&error))),
         };

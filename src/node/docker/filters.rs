@@ -35,7 +35,7 @@ impl Filters {
     /// Parses the parameter, and rejects filters that are not in the space-separated `known`.
     pub(crate) fn parse(query: &Query, known: &str) -> Result<Self, ApiError> {
         let text = Some(query.text("filters")).filter(|text| !text.is_empty()).unwrap_or("null");
-        let parsed: Option<BTreeMap<String, Values>> = serde_json::from_str(text)
+        let parsed: Option<BTreeMap<String, Values>> = stead_sys::json::from_str(text)
             .map_err(|error| ApiError::Invalid(format!("invalid filter: {error}")))?;
         let mut values = BTreeMap::new();
         for (name, given) in parsed.unwrap_or_default() {

@@ -261,7 +261,7 @@ fn not_found(id: &str) -> io::Error {
 /// Reads the records. The data of a corrupt one stays on the disk.
 fn load(dir: &Path) -> State {
     let read = |path: &Path| -> io::Result<Stored> {
-        let Stored { mut record, standing } = serde_json::from_slice(&fs::read(path)?)?;
+        let Stored { mut record, standing } = stead_sys::json::from_slice(&fs::read(path)?)?;
         let beside = path.with_extension("");
         let id = &record.entry.id;
         if id.is_empty() || !beside.ends_with(id) || !record.data().ends_with(id) {

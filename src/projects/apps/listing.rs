@@ -54,7 +54,7 @@ impl Contents {
     /// Parses `index.json` or `meta.json`.
     pub(crate) fn parse(format: Format, bytes: &[u8]) -> Result<Self, String> {
         let file = format.list_file();
-        let items: Vec<&RawValue> = serde_json::from_slice(bytes).map_err(|error| {
+        let items: Vec<&RawValue> = stead_sys::json::from_slice(bytes).map_err(|error| {
             let cause = if error.is_data() {
                 "expected a JSON list"
             } else {

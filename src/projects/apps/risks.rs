@@ -134,7 +134,7 @@ impl Findings {
         let converted =
             stead_compose::convert(project, &options).map_err(|all| first_error(&all))?;
         let document: Value =
-            serde_json::from_str(&loaded.to_json()).map_err(|it| it.to_string())?;
+            stead_sys::json::from_str(&loaded.to_json()).map_err(|it| it.to_string())?;
         let mut found = Self { has_login: document[LOGIN_KEY] == "true", ..Self::default() };
         for service in &project.services {
             found.service(service, &document["services"][&service.name]);

@@ -68,7 +68,7 @@ pub(crate) fn environment(store: &Store, certificates: &Path) -> BTreeMap<String
 pub(crate) fn credentials(store: &Store, cluster: &Value, caller: &Secret) -> io::Result<Secret> {
     let (config, sources) = store.registry_settings();
     let node: Value = match &config.docker_config {
-        Some(path) => serde_json::from_str(&stead_sys::text_file::read(path)?)?,
+        Some(path) => stead_sys::json::from_str(&stead_sys::text_file::read(path)?)?,
         None => Value::Null,
     };
     let caller: Value = serde_json::from_slice(&caller.0).unwrap_or_default();

@@ -176,7 +176,7 @@ pub(crate) async fn receive(
             break chunk.slice(end + 1..);
         }
     };
-    let Head { request, files } = serde_json::from_slice(&line).map_err(|_| invalid())?;
+    let Head { request, files } = stead_sys::json::from_slice(&line).map_err(|_| invalid())?;
     request.validate()?;
     if files.is_some() {
         let found = blocking(move || Ok((identify(&request).ok(), request)));

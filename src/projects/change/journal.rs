@@ -139,7 +139,7 @@ impl Journal {
     pub(crate) fn proposal(&self, store: &Store) -> NodeApiResult<Proposal> {
         let prefix = format!("{PAYLOADS}{}/", self.progress.id);
         let text: String = store.list::<String>(&prefix)?.into_values().collect();
-        serde_json::from_str(&text)
+        stead_sys::json::from_str(&text)
             .map_err(|_| fail(ErrorKind::Internal, format!("the record `{prefix}` is damaged")))
     }
 

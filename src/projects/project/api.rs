@@ -55,7 +55,7 @@ impl Api for CallerApi<'_> {
                 && Refusal::of(&error.message) != Some(Refusal::IndexConflict);
             ApiError { status: error.status.filter(|_| !is_uncertain), ..error }
         })?;
-        Ok(serde_json::from_slice(&bytes).unwrap_or_default())
+        Ok(stead_sys::json::from_slice(&bytes).unwrap_or_default())
     }
 }
 

@@ -151,7 +151,7 @@ impl Session {
         };
         let call = call.with("admit_only", "true").body(registration);
         let admitted = self.send(call).await.map_err(|it| failed(it.kind, &it.text))?;
-        let Admitted { job, warnings } = serde_json::from_value(admitted)
+        let Admitted { job, warnings } = stead_sys::json::from_value(admitted)
             .map_err(|_| failed(ErrorKind::Internal, "invalid response"))?;
         let index = self.store.0.state().job(&self.key).map_or(0, |it| it.job_modify_index);
         if job.key() != self.key {

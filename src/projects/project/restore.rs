@@ -87,7 +87,7 @@ pub async fn commit(
         let text: String = store.list::<String>(&format!("{prefix}text/"))?.into_values().collect();
         let damaged = |_| fail(ErrorKind::Internal, format!("the record `{prefix}` is damaged"));
         let (saved, number, _): (Saved, u64, IgnoredAny) =
-            serde_json::from_str(&text).map_err(damaged)?;
+            stead_sys::json::from_str(&text).map_err(damaged)?;
         let is_added = record
             .current()
             .is_some_and(|it| it.version.number > number && matches(&it.job, &restored));

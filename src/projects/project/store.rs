@@ -200,7 +200,7 @@ fn join<T: DeserializeOwned>(all: &BTreeMap<String, Items>, path: &str) -> NodeA
     let chunks = all.iter().filter(|(other, _)| other.starts_with(path));
     let text: String =
         chunks.filter_map(|(_, items)| items.get(ITEM)).map(String::as_str).collect();
-    serde_json::from_str(&text)
+    stead_sys::json::from_str(&text)
         .map_err(|_| fail(ErrorKind::Internal, format!("the record `{path}` is damaged")))
 }
 

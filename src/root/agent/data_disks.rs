@@ -57,7 +57,7 @@ fn is_installed(config: &Config, options: &Options) -> bool {
 /// A damaged record still shows that an agent has run.
 fn load() -> Option<Record> {
     let text = text_file::read(record_path()?).unwrap_or_default();
-    let record: Record = serde_json::from_str(&text).unwrap_or_default();
+    let record: Record = stead_sys::json::from_str(&text).unwrap_or_default();
     (record.machine_id.is_empty() || record.machine_id == machine_id()).then_some(record)
 }
 

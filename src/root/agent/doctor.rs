@@ -94,5 +94,5 @@ fn run_child(request: &Request) -> io::Result<Value> {
         return Err(io::Error::other(format!("the process failed with {status}")));
     }
     sent.and(read)?;
-    Ok(serde_json::from_slice(&output)?)
+    Ok(stead_sys::json::from_slice(&output)?)
 }

@@ -47,7 +47,7 @@ struct Stored {
 /// Returns the addresses that the previous agent bound or advertised.
 pub(super) fn last_used(data_dir: &Path) -> Vec<InterfaceAddress> {
     let bytes = fs::read(data_dir.join(FILE)).unwrap_or_default();
-    let stored: Vec<Stored> = serde_json::from_slice(&bytes).unwrap_or_default();
+    let stored: Vec<Stored> = stead_sys::json::from_slice(&bytes).unwrap_or_default();
     let restore = |Stored { interface, address, prefix, flags, is_default }| {
         let flags = FLAGS.into_iter().filter(|flag| flags.iter().any(|own| own == flag)).collect();
         InterfaceAddress { interface, address, prefix, flags, is_default }

@@ -460,7 +460,7 @@ impl NodeApi for LocalNodeApi {
         task: String,
         operation: Value,
     ) -> BoxFuture<'_, NodeApiResult<ExecSession>> {
-        let operation = serde_json::from_value::<Operation>(operation).map_err(|error| {
+        let operation = stead_sys::json::from_value::<Operation>(operation).map_err(|error| {
             NodeApiError { kind: ErrorKind::Invalid, text: format!("invalid operation: {error}") }
         });
         async move { self.open_session(&alloc, &task, &operation?).await }.boxed()

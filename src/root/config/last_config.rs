@@ -48,7 +48,7 @@ pub fn save(data_dir: &Path, options: &Options, files: &[(String, String)]) -> i
 /// Returns the `-config` arguments of the agent that last started with `data_dir`.
 #[doc(hidden)]
 pub fn paths(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
-    Ok(serde_json::from_slice::<LastConfig>(&fs::read(data_dir.join(FILE))?)?.paths)
+    Ok(stead_sys::json::from_slice::<LastConfig>(&fs::read(data_dir.join(FILE))?)?.paths)
 }
 
 /// Finds a substitute for the invalid `files`.
@@ -62,7 +62,7 @@ pub fn fallback(options: &Options, files: &[(String, String)]) -> Fallback {
         return Fallback::Unused;
     }
     let copy = fs::read(data_dir.join(FILE)).unwrap_or_default();
-    match serde_json::from_slice::<LastConfig>(&copy) {
+    match stead_sys::json::from_slice::<LastConfig>(&copy) {
         Ok(copy) if copy.paths == options.config => Fallback::Files(copy.files),
         Ok(_) | Err(_) => Fallback::None,
     }

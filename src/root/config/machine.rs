@@ -79,7 +79,7 @@ pub struct MachineRecord {
 impl MachineRecord {
     /// Returns `None` if the record is missing or damaged. The servers still check the claim.
     pub fn load(data_dir: &Path) -> Option<Self> {
-        serde_json::from_slice(&fs::read(data_dir.join(FILE)).ok()?).ok()
+        stead_sys::json::from_slice(&fs::read(data_dir.join(FILE)).ok()?).ok()
     }
 
     /// Returns the record for a directory without one. Its claim depends only on the machine.

@@ -121,7 +121,7 @@ struct Unavailable(StatusCode);
 
 /// Converts a response with a status of 500 or above, which `instant-acme` would parse as JSON.
 fn server_error(response: &http::Response<Bytes>) -> Error {
-    let problem = serde_json::from_slice::<instant_acme::Problem>(response.body()).ok();
+    let problem = stead_sys::json::from_slice::<instant_acme::Problem>(response.body()).ok();
     let unavailable = || Error::Other(Box::new(Unavailable(response.status())));
     problem.filter(|it| it.r#type.is_some()).map_or_else(unavailable, Error::Api)
 }
@@ -199,7 +199,8 @@ impl Session {
         let builder = instant_acme::Account::builder_with_http(Box::new(Transport(http.clone())));
         let mailto = settings.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact = mailto.as_deref();
-        let credentials = stored.and_then(|stored| serde_json::from_str(&stored.credentials).ok());
+        let credentials =
+            stored.and_then(|stored| stead_sys::json::from_str(&stored.credentials).ok());
         if let (Some(stored), Some(credentials)) = (stored, credentials) {
             let account = builder.from_credentials(credentials).await?;
             let mut changed = None;

@@ -290,7 +290,7 @@ impl Stored {
     pub fn read<'a>(variables: impl IntoIterator<Item = (&'a str, &'a Items)>) -> Self {
         fn add<R: Record>(records: &mut BTreeMap<String, R>, path: &str, json: &str) {
             if path.starts_with(R::PREFIX)
-                && let Ok(record) = serde_json::from_str::<R>(json)
+                && let Ok(record) = stead_sys::json::from_str::<R>(json)
             {
                 records.insert(record.name().to_owned(), record);
             }

@@ -135,7 +135,7 @@ async fn send<'a>(
 }
 
 async fn load(path: &Path) -> Option<Ledger> {
-    serde_json::from_slice(&tokio::fs::read(path).await.ok()?).ok()
+    stead_sys::json::from_slice(&tokio::fs::read(path).await.ok()?).ok()
 }
 
 async fn save(path: &Path, json: String) {

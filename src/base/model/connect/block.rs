@@ -10,12 +10,12 @@ type Dict<T> = Option<std::collections::BTreeMap<String, T>>;
 impl crate::Service {
     /// Returns the `sidecar_service` block.
     pub fn sidecar(&self) -> Option<SidecarService> {
-        Option::deserialize(&self.connect.as_ref()?["SidecarService"]).ok()?
+        stead_sys::json::from_ref::<Option<_>>(&self.connect.as_ref()?["SidecarService"]).ok()?
     }
 
     /// Returns the `gateway` block.
     pub fn gateway(&self) -> Option<Gateway> {
-        Option::deserialize(&self.connect.as_ref()?["Gateway"]).ok()?
+        stead_sys::json::from_ref::<Option<_>>(&self.connect.as_ref()?["Gateway"]).ok()?
     }
 
     /// Returns whether the service's task uses mutual TLS itself.

@@ -58,7 +58,7 @@ impl Hooks {
     /// Reads the hooks of a task. Returns `None` if they are invalid.
     pub fn of(task: &Task) -> Option<Self> {
         let Some(json) = job_meta::hooks(task).text else { return Some(Self::default()) };
-        let hooks: Self = serde_json::from_str(json).ok()?;
+        let hooks: Self = stead_sys::json::from_str(json).ok()?;
         let longest = hooks.pre_start.len().max(hooks.post_start.len()).max(hooks.pre_stop.len());
         (longest <= MAX_HOOKS).then_some(hooks)
     }

@@ -49,7 +49,9 @@ impl Record {
     /// Reads the record, which is empty before the node has written it.
     pub fn of(state: &TaskState) -> Self {
         let event = state.events.iter().find(|event| event.kind == CREATED);
-        event.and_then(|it| serde_json::from_str(it.details.get(DETAIL)?).ok()).unwrap_or_default()
+        event
+            .and_then(|it| stead_sys::json::from_str(it.details.get(DETAIL)?).ok())
+            .unwrap_or_default()
     }
 
     /// Changes the record. A new one gets the time `created`.

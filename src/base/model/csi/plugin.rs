@@ -65,7 +65,7 @@ pub struct PluginConfig {
 impl PluginConfig {
     /// Returns the block of `task`, if it is a plugin.
     pub fn of(task: &Task) -> Option<Self> {
-        Self::deserialize(task.csi_plugin_config.as_ref()?).ok()
+        stead_sys::json::from_ref(task.csi_plugin_config.as_ref()?).ok()
     }
 }
 
@@ -107,12 +107,12 @@ pub struct PluginInfo {
 impl PluginInfo {
     /// Returns the report of the node plugin `id` on `node`.
     pub fn node_plugin(node: &Node, id: &str) -> Option<Self> {
-        Self::deserialize(node.csi_node_plugins.get(id)?).ok()
+        stead_sys::json::from_ref(node.csi_node_plugins.get(id)?).ok()
     }
 
     /// Returns the report of the controller plugin `id` on `node`.
     pub fn controller_plugin(node: &Node, id: &str) -> Option<Self> {
-        Self::deserialize(node.csi_controller_plugins.get(id)?).ok()
+        stead_sys::json::from_ref(node.csi_controller_plugins.get(id)?).ok()
     }
 
     /// Returns the JSON that a node stores.

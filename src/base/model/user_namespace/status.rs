@@ -29,7 +29,7 @@ impl Status {
     /// users.
     pub fn of(state: &TaskState) -> Option<Self> {
         let event = state.events.iter().rev().find(|event| is_report(event))?;
-        serde_json::from_str(event.details.get(DETAIL)?).ok()
+        stead_sys::json::from_str(event.details.get(DETAIL)?).ok()
     }
 
     /// Whether the task's last start was in a namespace.

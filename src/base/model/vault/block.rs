@@ -47,7 +47,7 @@ pub struct Block {
 impl Block {
     /// Returns the task's block, if it has one.
     pub fn of(task: &Task) -> Option<Self> {
-        Self::deserialize(task.vault.as_ref()?).ok()
+        stead_sys::json::from_ref(task.vault.as_ref()?).ok()
     }
 }
 

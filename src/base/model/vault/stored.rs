@@ -45,10 +45,11 @@ stead_sys::redacted_debug!(KvSecret);
 impl KvSecret {
     /// Reads the items of a variable. An item that is no longer valid JSON becomes a string.
     pub fn from_items(Items(mut items): Items) -> Self {
-        let meta = items.remove(META_ITEM).and_then(|text| serde_json::from_str(&text).ok());
+        let meta = items.remove(META_ITEM).and_then(|text| stead_sys::json::from_str(&text).ok());
         let Meta { version, json, custom_metadata } = meta.unwrap_or_default();
         let data = items.into_iter().map(|(name, text)| {
-            let parsed = json.contains(&name).then(|| serde_json::from_str(&text).ok()).flatten();
+            let parsed =
+                json.contains(&name).then(|| stead_sys::json::from_str(&text).ok()).flatten();
             (name, parsed.unwrap_or(Value::String(text)))
         });
         Self { data: data.collect(), version: version.max(1), custom_metadata }

@@ -47,7 +47,7 @@ pub async fn receive<T: DeserializeOwned>(
     }
     let mut json = vec![0; length];
     stream.read_exact(&mut json).await?;
-    Ok((serde_json::from_slice(&json)?, fds))
+    Ok((crate::json::from_slice(&json)?, fds))
 }
 
 #[expect(unsafe_code, reason = "`recvmsg` returns raw descriptors")]

@@ -147,7 +147,7 @@ impl Federation {
 
 /// Omits the parser's message, which can quote a secret.
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, RpcError> {
-    serde_json::from_slice(body).map_err(|error| {
+    stead_sys::json::from_slice(body).map_err(|error| {
         let text = format!("invalid message from another region at column {}", error.column());
         RpcError::new(ErrorKind::Invalid, text)
     })

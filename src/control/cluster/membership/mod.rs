@@ -116,21 +116,21 @@ impl Membership {
                 serde_json::to_vec(&())
             }
             HEALTH_PATH => {
-                let others = serde_json::from_slice(body).map_err(invalid)?;
+                let others = stead_sys::json::from_slice(body).map_err(invalid)?;
                 serde_json::to_vec(&server_health::health_report(&self.local, &others).await)
             }
             protocol::CLOCK_PATH => {
-                server_health::follow_clock(serde_json::from_slice(body).map_err(invalid)?);
+                server_health::follow_clock(stead_sys::json::from_slice(body).map_err(invalid)?);
                 serde_json::to_vec(&())
             }
             LINKS_PATH => {
-                let addresses = serde_json::from_slice(body).map_err(invalid)?;
+                let addresses = stead_sys::json::from_slice(body).map_err(invalid)?;
                 let unreached = connectivity::unreached(&self.local, &addresses).await;
                 serde_json::to_vec(&(self.local.raft.id(), unreached))
             }
             IDENTIFY_PATH => serde_json::to_vec(&self.local.hello()),
             _ => {
-                let other: PeerHello = serde_json::from_slice(body).map_err(invalid)?;
+                let other: PeerHello = stead_sys::json::from_slice(body).map_err(invalid)?;
                 if self.local.raft.removed_by_recovery().contains(&other.id) {
                     // The removed servers may have new addresses.
                     self.record_recovery(

@@ -103,7 +103,7 @@ impl Membership {
     pub(crate) fn accept_recovery(&self, sender: Role, body: &[u8]) -> Result<Vec<u8>, RpcError> {
         let invalid =
             |error: serde_json::Error| RpcError::new(ErrorKind::Invalid, error.to_string());
-        let mut notice: RecoveryNotice = serde_json::from_slice(body).map_err(invalid)?;
+        let mut notice: RecoveryNotice = stead_sys::json::from_slice(body).map_err(invalid)?;
         let (raft, peers) = (&self.local.raft, &self.bootstrapper.peer_addresses);
         let is_signed = notice.is_signed(&self.keys.keyring);
         if sender != Role::Server {

@@ -159,7 +159,7 @@ async fn request(
     };
     let payload = serde_json::to_vec(&request).map_err(|error| failed(&error))?;
     let body = send(address, token, region, payload, tasks).await?;
-    Ok((key, serde_json::from_slice(&body).map_err(|error| failed(&error))?))
+    Ok((key, stead_sys::json::from_slice(&body).map_err(|error| failed(&error))?))
 }
 
 /// Explains a failed handshake. Only a broken connection is worth a retry.
@@ -218,7 +218,7 @@ async fn send(
             return Ok(body);
         }
         let error_body =
-            serde_json::from_slice::<ErrorBody>(&body).map_err(|error| unavailable(&error))?;
+            stead_sys::json::from_slice::<ErrorBody>(&body).map_err(|error| unavailable(&error))?;
         Err(error_body.into())
     };
     with_timeout(&remote, DIAL_TIMEOUT, exchange).await?

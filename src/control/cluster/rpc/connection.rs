@@ -172,7 +172,7 @@ impl RpcConnection {
         };
         let text = serde_json::to_vec(request).map_err(|error| json_error("request", &error))?;
         let bytes = self.send(path, full_body(text), timeout).await?;
-        serde_json::from_slice(&bytes).map_err(|error| json_error("response", &error))
+        stead_sys::json::from_slice(&bytes).map_err(|error| json_error("response", &error))
     }
 
     /// Sends a raw body and buffers the response.
@@ -190,7 +190,7 @@ impl RpcConnection {
             if is_success {
                 return Ok(bytes);
             }
-            let error_body: Result<ErrorBody, _> = serde_json::from_slice(&bytes);
+            let error_body: Result<ErrorBody, _> = stead_sys::json::from_slice(&bytes);
             Err(self.with_remote_name(&match error_body {
                 Ok(error_body) => error_body.into(),
                 Err(_) => RpcError::unavailable(format!("`{path}`: rejected without a reason")),

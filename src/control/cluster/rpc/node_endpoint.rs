@@ -159,7 +159,7 @@ pub(crate) struct UpdateAllocsRequest {
 }
 
 pub(crate) fn decode<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, RpcError> {
-    serde_json::from_slice(body)
+    stead_sys::json::from_slice(body)
         .map_err(|error| RpcError::new(ErrorKind::Invalid, error.to_string()))
 }
 

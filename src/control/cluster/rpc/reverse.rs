@@ -170,8 +170,8 @@ impl ReverseDialer {
                     let body =
                         collect(request.into_body(), MAX_MESSAGE_BYTES).await.unwrap_or_default();
                     // Older servers send `null`.
-                    for notice in
-                        serde_json::from_slice::<Vec<RecoveryNotice>>(&body).unwrap_or_default()
+                    for notice in stead_sys::json::from_slice::<Vec<RecoveryNotice>>(&body)
+                        .unwrap_or_default()
                     {
                         servers.add_recovery(notice);
                     }
@@ -181,7 +181,7 @@ impl ReverseDialer {
             "/refused" => {
                 let rejection = collect(request.into_body(), MAX_MESSAGE_BYTES).await.ok();
                 let rejection =
-                    rejection.and_then(|body| serde_json::from_slice::<ErrorBody>(&body).ok());
+                    rejection.and_then(|body| stead_sys::json::from_slice::<ErrorBody>(&body).ok());
                 if let Some(refusal) = rejection.map(RpcError::from) {
                     self.on_rejected(refusal, remote);
                 }

@@ -57,7 +57,7 @@ impl ServerAddresses {
     pub fn new(configured: Vec<String>, file: Option<PathBuf>) -> Self {
         let text = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
         // An unreadable file is harmless: the servers advertise their addresses again.
-        let stored: StoredServerList = serde_json::from_slice(&text).unwrap_or_default();
+        let stored: StoredServerList = stead_sys::json::from_slice(&text).unwrap_or_default();
         let is_known =
             |it: &String| stored.configured.contains(it) || stored.advertised.contains(it);
         let is_same_cluster = configured.iter().any(is_known);

@@ -275,7 +275,7 @@ pub(super) async fn query_servers<T: Sync>(
     let (parts, body) = response.into_parts();
     let body = axum::body::to_bytes(body, MAX_ACL_BYTES).await.unwrap_or_default();
     if parts.status == StatusCode::OK {
-        let read = serde_json::from_slice(&body);
+        let read = stead_sys::json::from_slice(&body);
         return read.map_err(|error| HttpError::from_error(ErrorKind::Internal, &error));
     }
     let text = String::from_utf8_lossy(&body).into_owned();

@@ -116,7 +116,7 @@ pub(crate) fn health_summary(cx: &Context) -> Result<(bool, usize), HttpError> {
 }
 
 fn cluster_health(cx: &Context) -> Result<ClusterHealth, HttpError> {
-    let settings: Settings = serde_json::from_value(config(cx)?).unwrap_or_default();
+    let settings: Settings = stead_sys::json::from_value(config(cx)?).unwrap_or_default();
     let max_contact_age = duration::parse(&settings.last_contact_threshold).map(Nanos::to_std);
     let raft = cx.server()?.raft();
     // Raft heartbeats are sent every 250 ms, so a lower threshold would flap.

@@ -47,7 +47,7 @@ pub(crate) async fn list(cx: &Context, query: &Query, key: &JobKey) -> HandlerRe
 
 pub(crate) async fn control(cx: &Context, query: &Query, id: &str, body: &Bytes) -> HandlerResult {
     let id = alloc_id(cx, id)?;
-    let request: Control = serde_json::from_slice(body)
+    let request: Control = stead_sys::json::from_slice(body)
         .map_err(|error| HttpError::bad_request(format!("invalid request: {error}")))?;
     cx.local()?.control_container(id, request).await.map_err(node_error)?;
     response::plain(query, &json!({}))

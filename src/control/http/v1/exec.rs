@@ -62,7 +62,7 @@ pub(crate) async fn run(
     request: &Request<Bytes>,
     route: &RouteAuth,
 ) -> HandlerResult {
-    let command = serde_json::from_str(query.text("command")).map_err(|error| {
+    let command = stead_sys::json::from_str(query.text("command")).map_err(|error| {
         HttpError::bad_request(format!("invalid command: expected a JSON list of strings: {error}"))
     });
     upgrade(cx, query, id, command.map(Program::Command), request, route).await

@@ -120,7 +120,7 @@ async fn query_node(
     let request = Request::put("/v1/client/preflight").body(Body::from(body)).ok()?;
     let response = cx.forward(Destination::Node(Arc::clone(node)), request).await.ok()?;
     let body = axum::body::to_bytes(response.into_body(), limit).await.ok()?;
-    serde_json::from_slice(&body).ok()
+    stead_sys::json::from_slice(&body).ok()
 }
 
 async fn lacking_here(cx: &Context, mut resources: Vec<HostResource>) -> Option<Vec<HostResource>> {
@@ -138,7 +138,7 @@ async fn lacking_here(cx: &Context, mut resources: Vec<HostResource>) -> Option<
 pub(crate) async fn lacking(cx: &Context, query: &Query, body: &Bytes) -> HandlerResult {
     super::client::check_node(cx, query)?;
     cx.local()?;
-    let resources = serde_json::from_slice(body)
+    let resources = stead_sys::json::from_slice(body)
         .map_err(|error| HttpError::bad_request(format!("invalid list of resources: {error}")))?;
     let lacking = tokio::time::timeout(QUERY_TIMEOUT, lacking_here(cx, resources)).await;
     response::plain(query, &lacking.ok().flatten().unwrap_or_default())

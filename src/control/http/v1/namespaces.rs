@@ -45,8 +45,8 @@ struct Capabilities {
 /// forbids.
 pub(crate) fn forbidden(state: &State, job: &Job) -> Vec<String> {
     let row = state.row(ROWS, &job.namespace);
-    let limits: Option<Capabilities> =
-        row.and_then(|row| Option::deserialize(&row.value["Capabilities"]).ok()?);
+    let limits: Option<Capabilities> = row
+        .and_then(|row| stead_sys::json::from_ref::<Option<_>>(&row.value["Capabilities"]).ok()?);
     let Some(limits) = limits else { return Vec::new() };
     let mut forbidden = BTreeSet::new();
     for group in &job.task_groups {

@@ -100,7 +100,7 @@ fn filter(query: &Query, history: &mut Value) {
 async fn decode(response: Response) -> Result<Value, HttpError> {
     let body = axum::body::to_bytes(response.into_body(), MAX_SUMMARY_BYTES).await;
     let body = body.map_err(|error| HttpError::from_error(ErrorKind::Internal, &error))?;
-    serde_json::from_slice(&body)
+    stead_sys::json::from_slice(&body)
         .map_err(|error| HttpError::from_error(ErrorKind::Internal, &error))
 }
 

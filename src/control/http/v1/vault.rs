@@ -80,7 +80,8 @@ pub(crate) async fn put_secret(
     let path = authorized_path(cx, query, path, VariableCapability::Write)?;
     let json = body::parse(body)?;
     // The error of a decoder would quote a value.
-    let secret = json["Data"].is_object().then(|| serde_json::from_value::<KvSecret>(json).ok());
+    let secret =
+        json["Data"].is_object().then(|| stead_sys::json::from_value::<KvSecret>(json).ok());
     let invalid = || HttpError::bad_request("invalid secret: expected `{\"Data\": {…}}`");
     let secret = secret.flatten().ok_or_else(invalid)?;
     let (index, version) =

@@ -49,8 +49,8 @@ impl KeySet {
 
     /// Parses a JWKS. Keys for encryption and keys of unknown types are skipped.
     pub(crate) fn from_jwks(json: &[u8]) -> Result<Self, String> {
-        let Jwks { keys } =
-            serde_json::from_slice(json).map_err(|_| "the response is not a JSON Web Key Set")?;
+        let Jwks { keys } = stead_sys::json::from_slice(json)
+            .map_err(|_| "the response is not a JSON Web Key Set")?;
         let keys: Vec<Key> = keys.iter().filter_map(from_jwk).take(MAX_KEYS + 1).collect();
         match keys.len() {
             0 => Err("the key set has no RSA, ECDSA or Ed25519 signing key".to_owned()),

@@ -26,7 +26,8 @@ pub(crate) struct Metadata {
 impl Metadata {
     /// Parses the document of `issuer`, which has no trailing slash.
     pub(crate) fn parse(json: &[u8], issuer: &str) -> Result<Self, String> {
-        let json = serde_json::from_slice(json).map_err(|_| "the response is not valid JSON")?;
+        let json =
+            stead_sys::json::from_slice(json).map_err(|_| "the response is not valid JSON")?;
         let it: Discovery = documents::read(&json);
         let found = it.issuer.0.as_deref().unwrap_or_default();
         if found.trim_end_matches('/') != issuer {

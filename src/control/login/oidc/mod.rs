@@ -171,13 +171,14 @@ impl Provider {
         access_token: Option<&str>,
     ) -> Result<Claims, String> {
         let json = self.fetcher().await?.get(url, access_token).await?;
-        let user_info = serde_json::from_slice(&json).map_err(|_| "the response is not JSON")?;
+        let user_info =
+            stead_sys::json::from_slice(&json).map_err(|_| "the response is not JSON")?;
         merge_user_info(claims, user_info)
     }
 }
 
 fn parse_json(response: &Response) -> Tokens {
-    documents::read(&serde_json::from_slice(&response.body).unwrap_or_default())
+    documents::read(&stead_sys::json::from_slice(&response.body).unwrap_or_default())
 }
 
 fn metadata(documents: &Documents) -> Result<&Metadata, LoginError> {

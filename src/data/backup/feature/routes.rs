@@ -136,7 +136,7 @@ fn start(
     access: Option<serde_json::Value>,
 ) -> NodeApiResult<BackupOperation> {
     // The parser's message can quote a credential.
-    let access = access.map(serde_json::from_value).transpose();
+    let access = access.map(stead_sys::json::from_value).transpose();
     let access = access.map_err(|_| fail(ErrorKind::Invalid, "invalid target"))?;
     let (store, upkeep) = (&cx.store()?, Upkeep { task, name: name.to_owned(), access });
     upkeep.targets(store)?;

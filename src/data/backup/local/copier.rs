@@ -150,7 +150,7 @@ impl Copier {
         let line = serde_json::to_string(request)? + "\n";
         self.input.write_all(line.as_bytes()).await?;
         while let Some(line) = self.output.next_line().await? {
-            match serde_json::from_str(&line)? {
+            match stead_sys::json::from_str(&line)? {
                 Response::Progress { done, total } => on_progress(done, total),
                 Response::Done(results) => return Ok(results),
             }
@@ -168,7 +168,7 @@ pub fn main() -> ExitCode {
     }
     let mut frozen = Vec::new();
     for line in io::stdin().lock().lines().map_while(Result::ok) {
-        let Ok(request) = serde_json::from_str::<Message>(&line) else { break };
+        let Ok(request) = stead_sys::json::from_str::<Message>(&line) else { break };
         if let Message::Request(Request::Guard(files)) = &request {
             frozen.clone_from(files);
         }

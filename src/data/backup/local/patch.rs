@@ -44,7 +44,7 @@ pub(crate) struct Patch {
 
 impl Patch {
     pub(crate) fn read(file: &Path) -> io::Result<Self> {
-        Ok(serde_json::from_slice(&fs::read(file)?)?)
+        Ok(stead_sys::json::from_slice(&fs::read(file)?)?)
     }
 
     pub(crate) fn write(&self, file: &Path) -> io::Result<()> {

@@ -116,7 +116,7 @@ fn serve(stdin: &mut StdinLock<'_>) -> io::Result<()> {
 fn receive<T: DeserializeOwned>(stdin: &mut StdinLock<'_>) -> io::Result<T> {
     let mut line = Vec::new();
     stdin.read_until(b'\n', &mut line)?;
-    Ok(serde_json::from_slice(&line)?)
+    Ok(stead_sys::json::from_slice(&line)?)
 }
 
 /// Errors are ignored: without a parent, the process is about to be killed.

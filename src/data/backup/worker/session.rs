@@ -436,7 +436,7 @@ impl Session {
             return Err(explain_exit(process, self.memory_limit_mb).await);
         };
         self.process = Some(process);
-        serde_json::from_value(response?).map_err(stopped)
+        stead_sys::json::from_value(response?).map_err(stopped)
     }
 }
 
@@ -492,7 +492,7 @@ async fn receive(
     loop {
         buffer.clear();
         let read = stdout.read_until(b'\n', &mut buffer).await;
-        match read.ok().and_then(|_| serde_json::from_slice(&buffer).ok()) {
+        match read.ok().and_then(|_| stead_sys::json::from_slice(&buffer).ok()) {
             None => return Ok(None),
             Some(Event::Failed(error)) => return Ok(Some(Err(error))),
             Some(Event::Progress(now)) => {

@@ -6,7 +6,6 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use serde::Deserialize as _;
 use stead_jobspec::{NoFiles, Source};
 use stead_model::group::ScalingPolicy;
 use stead_model::{Job, JobKey};
@@ -59,7 +58,8 @@ impl Policies {
     pub(super) fn collect(state: &State, files: &Self, settings: &Settings) -> Self {
         let mut all = Self { errors: files.errors.clone(), ..Self::default() };
         let rows = state.rows(RowTable::ScalingPolicies);
-        let blocks = rows.filter_map(|(_, row)| ScalingPolicy::deserialize(&row.value).ok());
+        let blocks =
+            rows.filter_map(|(_, row)| stead_sys::json::from_ref::<ScalingPolicy>(&row.value).ok());
         for scaling in
             blocks.filter(|it| policy::is_for_autoscaler(it) && !it.target.contains_key("Task"))
         {

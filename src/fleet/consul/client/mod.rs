@@ -116,7 +116,7 @@ impl Reply {
         let invalid = |error: serde_json::Error| {
             Error::Response(format!("unexpected JSON at column {}", error.column()))
         };
-        Ok(serde_json::from_slice::<Option<T>>(body).map_err(invalid)?.unwrap_or_default())
+        Ok(stead_sys::json::from_slice::<Option<T>>(body).map_err(invalid)?.unwrap_or_default())
     }
 }
 

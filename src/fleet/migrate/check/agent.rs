@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 use stead_api_client::{v1, views};
 use stead_model::Node;
@@ -66,7 +65,7 @@ pub(crate) async fn read_nodes(server: Reader<'_>) -> Result<Vec<Node>> {
             *driver = json!({ "Detected": driver["Detected"], "Healthy": driver["Healthy"] });
         }
         let invalid = |error| ApiError::Invalid(format!("invalid node {:?}: {error}", stub.name));
-        nodes.push(Node::deserialize(&selected).map_err(invalid)?);
+        nodes.push(stead_sys::json::from_ref::<Node>(&selected).map_err(invalid)?);
     }
     Ok(nodes)
 }

@@ -9,7 +9,6 @@ mod translate;
 
 use std::collections::BTreeSet;
 
-use serde::Deserialize as _;
 use serde_json::json;
 use stead_api_client::v1;
 use stead_model::Job;
@@ -152,7 +151,8 @@ async fn read_jobs(stead: Reader<'_>, options: Options<'_>, plan: &mut Plan) -> 
     for Stub { namespace, id, .. } in &stead.jobs().await? {
         let history = stead.get(v1::job_versions(id).namespace(namespace)).await?;
         let (versions, name) = (history.versions.iter(), qualified(namespace, id));
-        let versions: Vec<Job> = versions.filter_map(|job| Job::deserialize(job).ok()).collect();
+        let versions: Vec<Job> =
+            versions.filter_map(|job| stead_sys::json::from_ref::<Job>(job).ok()).collect();
         let last =
             if options.grants_all_jobs { Some(u64::MAX) } else { ledger.get(nomad::JOB, &name) };
         match versions.iter().find(|job| Some(job.job_modify_index) <= last) {

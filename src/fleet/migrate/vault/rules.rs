@@ -41,7 +41,7 @@ impl Rules {
     /// Parses a policy in HCL or JSON.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let blocks = if text.trim_start().starts_with('{') {
-            from_json(serde_json::from_str(text).map_err(|error| error.to_string())?)
+            from_json(stead_sys::json::from_str(text).map_err(|error| error.to_string())?)
         } else {
             Content::Body(agent_config::parse(text).map_err(|(offset, reason)| {
                 format!("line {}: {reason}", text.get(..offset).unwrap_or(text).split('\n').count())

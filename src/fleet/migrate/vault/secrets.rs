@@ -105,7 +105,7 @@ async fn secret(
         KvSecret { data, version: metadata.number, custom_metadata: metadata.custom_metadata };
     let target = v1::secret(&name).path;
     let (current, index) = stead.get_indexed(&target).await?;
-    let current = serde_json::from_value::<KvSecret>(current).ok().map(|current| {
+    let current = stead_sys::json::from_value::<KvSecret>(current).ok().map(|current| {
         let has_metadata =
             secret.custom_metadata.is_none() || secret.custom_metadata == current.custom_metadata;
         Current { index, is_equal: current.data == secret.data && has_metadata }

@@ -127,7 +127,7 @@ pub struct Response {
 impl Response {
     /// Decodes the body as JSON.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
-        serde_json::from_slice(&self.body)
+        stead_sys::json::from_slice(&self.body)
             .map_err(|source| ClientError::Read { url: self.url.clone(), source: source.into() })
     }
 }

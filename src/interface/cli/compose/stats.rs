@@ -127,7 +127,7 @@ pub(super) async fn top(
         let (socket, mut json) =
             (exec::open(&stack.client, it, &Operation::Processes).await?, Vec::new());
         session::transfer(socket, std::io::empty(), &mut json).await?;
-        let rows: Vec<Vec<String>> = serde_json::from_slice(&json)
+        let rows: Vec<Vec<String>> = stead_sys::json::from_slice(&json)
             .map_err(|error| Failure::with_context("Error listing the processes", &error))?;
         for row in rows {
             let cells: Vec<_> = row.iter().map(|cell| cell.replace(['\t', '\n'], " ")).collect();

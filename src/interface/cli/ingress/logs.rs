@@ -51,7 +51,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
         let end = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
         let mut text = String::new();
         for line in String::from_utf8_lossy(&pending[..end]).lines() {
-            let entry = serde_json::from_str(line).ok().filter(|_| !args.json);
+            let entry = stead_sys::json::from_str(line).ok().filter(|_| !args.json);
             let line = entry.as_ref().map_or_else(|| line.to_owned(), describe);
             text.extend([&*escape_controls(&line, &[]), "\n"]);
         }

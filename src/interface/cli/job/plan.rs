@@ -73,7 +73,7 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
     let json = client.call(call, "Error during plan").await?;
     let plan: JobPlan = decode(json.clone())?;
     // A diff that cannot be decoded is omitted, because the agent may run a different version.
-    let diff: JobDiff = serde_json::from_value(plan.diff.clone()).unwrap_or_default();
+    let diff: JobDiff = stead_sys::json::from_ref(&plan.diff).unwrap_or_default();
     if args.t.is_some() {
         output::line(output_format::render_template(args.t.as_deref(), &json)?);
         return Ok(exit_code(&plan));

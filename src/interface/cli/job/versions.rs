@@ -101,7 +101,7 @@ pub(crate) async fn history(args: HistoryArgs, connection: &Connection) -> Outco
         if let Some(diff) = history.diffs.get(position) {
             // A diff that cannot be decoded is omitted, because the agent may run a different
             // version.
-            let diff: JobDiff = serde_json::from_value(diff.clone()).unwrap_or_default();
+            let diff: JobDiff = stead_sys::json::from_value(diff.clone()).unwrap_or_default();
             rows.push(("Diff", String::new()));
             blocks.push(diff::text::job(&diff, color, false));
         }

@@ -111,7 +111,7 @@ async fn health(connection: &Connection) -> Result<Value, Failure> {
         Err(error) => return Err(failed(context)(error)),
         Ok(chunks) => read_to_end(chunks).await.map_err(failed(context))?,
     };
-    serde_json::from_slice(&response).map_err(|error| Failure::with_context(context, &error))
+    stead_sys::json::from_slice(&response).map_err(|error| Failure::with_context(context, &error))
 }
 
 async fn read_to_end(mut chunks: BodyStream) -> Result<Vec<u8>, ClientError> {

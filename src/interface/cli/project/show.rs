@@ -62,8 +62,8 @@ fn time(version: &Version) -> String {
 pub(super) async fn list(client: &Client, format: &OutputFormat) -> Outcome {
     let context = "Error listing projects";
     let json = client.call(calls::projects().json(), context).await?;
-    let all: Vec<Summary> =
-        serde_json::from_value(json.clone()).map_err(|it| Failure::with_context(context, &it))?;
+    let all: Vec<Summary> = stead_sys::json::from_value(json.clone())
+        .map_err(|it| Failure::with_context(context, &it))?;
     let jobs = reports(client).await;
     let mut rows = vec![row(["Name", "Namespace", "State", "Version", "Source"])];
     rows.extend(all.iter().map(|it| {

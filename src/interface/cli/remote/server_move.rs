@@ -356,7 +356,7 @@ fn retire(args: &Args, old: &mut Login, new: &mut Login) -> Outcome {
         Some(running).filter(is_peer).ok_or_else(not_moved)?
     } else {
         let record = old.output("identify the host", &format!("cat {RETIRED_FILE} || true"))?;
-        serde_json::from_str(&record).or_else(|_| old.server())?
+        stead_sys::json::from_str(&record).or_else(|_| old.server())?
     };
     check_moved(args, new, &source)?;
     print(&format!(

@@ -146,7 +146,7 @@ async fn put(client: &Client, args: PutArgs) -> Outcome {
 
 /// Reads a JSON object from `@FILE`, or from stdin for `-`.
 fn json_object(argument: &str) -> Result<Map<String, Value>, Failure> {
-    serde_json::from_str(&input::value(argument)?).map_err(|error| {
+    stead_sys::json::from_str(&input::value(argument)?).map_err(|error| {
         let (line, column) = (error.line(), error.column());
         Failure::new(format!(
             "invalid {argument}: expected a JSON object (line {line}, column {column})"

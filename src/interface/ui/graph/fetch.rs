@@ -52,7 +52,7 @@ async fn one(
         }
         Ok(Err(_)) | Err(_) => return Err(Missing::Unreachable),
     };
-    match serde_json::from_slice::<UsageHistory>(&body) {
+    match stead_sys::json::from_slice::<UsageHistory>(&body) {
         Ok(history) if history.disabled => Err(Missing::Disabled),
         Ok(history) if history.step > 0 => Ok(history),
         Ok(_) | Err(_) => Err(Missing::Unsupported),

@@ -66,7 +66,7 @@ impl Store {
             let file = self.file.clone();
             let bytes = blocking(move || std::fs::read(file)).await.unwrap_or_default();
             // A missing or damaged file only means logging in again.
-            Mutex::new(serde_json::from_slice(&bytes).unwrap_or_default())
+            Mutex::new(stead_sys::json::from_slice(&bytes).unwrap_or_default())
         };
         self.entries.get_or_init(load).await
     }

@@ -5,7 +5,6 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
-use serde::Deserialize as _;
 use serde_json::{Value, json};
 use stead_model::connect::block::SidecarService;
 use stead_model::connect::{INGRESS_KIND, SIDECAR_KIND, gateway, has_sidecar, inner_port};
@@ -162,7 +161,7 @@ fn sidecar_task(service: &str, kind: String, restart: &RestartPolicy) -> Task {
 
 /// Returns the `sidecar_task` block, which is stored like a task, with its defaults filled in.
 fn overrides(service: &Service) -> Option<Task> {
-    Option::deserialize(&service.connect.as_ref()?["SidecarTask"]).ok()?
+    stead_sys::json::from_ref::<Option<_>>(&service.connect.as_ref()?["SidecarTask"]).ok()?
 }
 
 /// Applies the job's `sidecar_task` overrides to the default sidecar task.

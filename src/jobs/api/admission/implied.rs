@@ -90,7 +90,7 @@ pub(super) struct VaultBlock<'a> {
 }
 
 pub(super) fn vault_block(task: &Task) -> Option<VaultBlock<'_>> {
-    task.vault.as_ref().map(|block| serde::Deserialize::deserialize(block).unwrap_or_default())
+    task.vault.as_ref().map(|block| stead_sys::json::from_ref(block).unwrap_or_default())
 }
 
 fn vault_signal(task: &Task) -> Option<&str> {

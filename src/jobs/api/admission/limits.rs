@@ -98,7 +98,7 @@ pub(super) fn check(job: &Job) -> MultiError {
 /// of the work.
 fn without_unset_fields(job: &Job) -> serde_json::Result<Value> {
     // Only the parser limits the depth.
-    serde_json::from_slice(sparse_json::text(job)?.as_bytes())
+    stead_sys::json::from_slice(sparse_json::text(job)?.as_bytes())
         .or_else(|_| serde_json::to_value(job))
 }
 

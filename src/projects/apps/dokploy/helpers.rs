@@ -171,7 +171,7 @@ impl<'a> Expander<'a> {
         };
         let text = self.variable(claims)?.unwrap_or_else(|| "{}".to_owned());
         self.spend(secret.len() + text.len())?;
-        let mut payload: Map<String, Value> = serde_json::from_str(&text)
+        let mut payload: Map<String, Value> = stead_sys::json::from_str(&text)
             .map_err(|_| format!("the variable `{}` is not a JSON object", excerpt(claims)))?;
         let now = self.generator.now;
         for (name, value) in [

@@ -94,7 +94,7 @@ impl Header {
     }
 
     fn decode(value: &Json) -> Result<Self, String> {
-        Self::deserialize(value).map_err(|error| format!("invalid `{HEADER_KEY}`: {error}"))
+        stead_sys::json::from_ref(value).map_err(|error| format!("invalid `{HEADER_KEY}`: {error}"))
     }
 }
 

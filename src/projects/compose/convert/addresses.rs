@@ -71,7 +71,7 @@ pub(crate) fn external_key(network: &str) -> String {
 
 fn external(project: &Project, network: &str) -> Option<Membership> {
     let value = project.extensions.get(&external_key(network))?.value.clone();
-    serde_json::from_value(value).ok().filter(|it: &Membership| !it.subnets.is_empty())
+    stead_sys::json::from_value(value).ok().filter(|it: &Membership| !it.subnets.is_empty())
 }
 
 /// Returns the part of a membership that all services of the network have.

@@ -55,7 +55,8 @@ async fn read(
     let found = api.get(v1::variable(&path).read_as(), absent, &action).await?;
     let Some(Variable { items, modify_index, .. }) = found else { return Ok(None) };
     let text = items.unwrap_or_default().0.remove(ITEM).unwrap_or_default();
-    let network = serde_json::from_str(&text).map_err(|it| failed_to(&action)(unexpected(&it)))?;
+    let network =
+        stead_sys::json::from_str(&text).map_err(|it| failed_to(&action)(unexpected(&it)))?;
     Ok(Some((network, modify_index)))
 }
 

@@ -149,7 +149,7 @@ fn finish(job: &mut Value, project: &str, one_off: &OneOff) {
     job["Meta"][ONE_OFF_META] = json!(if one_off.is_removed { "remove" } else { "keep" });
     let Some(group) = job.pointer_mut("/TaskGroups/0") else { return };
     clear(group, &["Update", "Migrate", "Services", "ShutdownDelay"]);
-    let endpoint = group["Meta"][ENDPOINT_META].as_str().map(serde_json::from_str::<Endpoint>);
+    let endpoint = group["Meta"][ENDPOINT_META].as_str().map(stead_sys::json::from_str::<Endpoint>);
     if let Some(Ok(mut endpoint)) = endpoint {
         // The service's own container has the fixed addresses.
         for network in endpoint.networks.values_mut() {

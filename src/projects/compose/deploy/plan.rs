@@ -374,7 +374,10 @@ impl Plan {
         let planned = Planned {
             namespace: self.namespace.clone(),
             job_id: self.conversion.job_id.clone(),
-            endpoints: texts.iter().filter_map(|text| serde_json::from_str(text).ok()).collect(),
+            endpoints: texts
+                .iter()
+                .filter_map(|text| stead_sys::json::from_str(text).ok())
+                .collect(),
         };
         let call = v1::check_subnets().with("node_id", node).body(&planned);
         // The start checks again, and an update must stay possible while the node is unreachable.

@@ -91,7 +91,7 @@ impl Service<'_, '_> {
             let test: Vec<String> = std::iter::once("CMD".to_owned()).chain(words).collect();
             self.set("healthcheck.test", test);
         }
-        let written = serde_json::from_str(self.meta(HEALTHCHECK_META)).ok();
+        let written = stead_sys::json::from_str(self.meta(HEALTHCHECK_META)).ok();
         let fields = written.or_else(|| check.map(|it| timing(it, group))).unwrap_or_default();
         self.set("healthcheck.disable", fields.test.is_some());
         self.set("healthcheck.interval", time(fields.interval, -1));

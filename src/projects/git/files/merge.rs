@@ -44,7 +44,7 @@ impl Journal {
         let mut bytes = Vec::new();
         entry.read()?.take(MAX_JOURNAL_BYTES).read_to_end(&mut bytes)?;
         // Without a journal, every existing file counts as a service's.
-        Ok(serde_json::from_slice(&bytes).unwrap_or_default())
+        Ok(stead_sys::json::from_slice(&bytes).unwrap_or_default())
     }
 
     fn write(&self, volume: &Entry) -> io::Result<()> {

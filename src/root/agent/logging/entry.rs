@@ -22,7 +22,7 @@ pub(super) struct Entry {
 impl Entry {
     /// Splits a line in the text or JSON format of stderr.
     pub(super) fn parse(level: Level, line: &str) -> Self {
-        if let Ok(json) = serde_json::from_str::<Line>(line) {
+        if let Ok(json) = stead_sys::json::from_str::<Line>(line) {
             return Self { level, message: json_message(&json), time: json.timestamp };
         }
         let plain = without_colors(line.trim_end());

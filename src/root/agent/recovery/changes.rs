@@ -33,7 +33,7 @@ impl Changes {
         }
         for StoredRow(table, _, value) in rows {
             if matches!(Table::named(table), Some(Table::Jobs | Table::JobVersions)) {
-                let mut job: Job = serde_json::from_str(value.get())?;
+                let mut job: Job = stead_sys::json::from_str(value.get())?;
                 if pins::apply(&mut job, &self.images) {
                     *value = serde_json::value::to_raw_value(&job)?;
                 }

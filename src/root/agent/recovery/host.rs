@@ -179,7 +179,7 @@ pub(crate) struct Staged {
 
 impl Staged {
     pub(crate) fn open(dir: &Path) -> anyhow::Result<Self> {
-        let read = || anyhow::Ok(serde_json::from_slice(&fs::read(dir.join(DESCRIPTION))?)?);
+        let read = || anyhow::Ok(stead_sys::json::from_slice(&fs::read(dir.join(DESCRIPTION))?)?);
         let host: Host = read().context("failed to read the node's description in the backup")?;
         anyhow::ensure!(is_normal(&host.data_dir), "invalid data directory in the backup");
         Ok(Self { host, dir: dir.to_owned() })

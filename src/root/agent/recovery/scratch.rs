@@ -117,7 +117,7 @@ async fn run_child(request: &Request) -> anyhow::Result<RestoredState> {
     let output = tokio::time::timeout(TIMEOUT, child.wait_with_output()).await;
     let output = output.context("the scratch agent timed out")??;
     drop(stdin);
-    let result: Result<RestoredState, String> = serde_json::from_slice(&output.stdout)
+    let result: Result<RestoredState, String> = stead_sys::json::from_slice(&output.stdout)
         .with_context(|| format!("the scratch agent failed with {}", output.status))?;
     result.map_err(anyhow::Error::msg)
 }
@@ -136,7 +136,7 @@ fn serve() -> anyhow::Result<RestoredState> {
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
     // The parser's message could quote the passphrase.
-    let request: Request = serde_json::from_str(&line).ok().context("invalid request")?;
+    let request: Request = stead_sys::json::from_str(&line).ok().context("invalid request")?;
     let (parent_alive, parent_exited) = oneshot::channel::<()>();
     std::thread::Builder::new().name("parent".to_owned()).spawn(move || {
         io::copy(&mut io::stdin(), &mut io::sink()).unwrap_or_default();

@@ -61,7 +61,7 @@ impl Journal {
     fn read(path: &Path) -> anyhow::Result<Option<Self>> {
         let journal = match fs::read(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            bytes => bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+            bytes => bytes.and_then(|bytes| Ok(stead_sys::json::from_slice(&bytes)?)),
         };
         journal.map(Some).with_context(|| format!("failed to read {}", path.display()))
     }

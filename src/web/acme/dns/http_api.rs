@@ -181,7 +181,7 @@ impl<'a> Client<'a> {
             request = request.header(CONTENT_TYPE, "application/json").body(body.to_string());
         }
         let response = client::send(request).await?;
-        Ok((response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
+        Ok((response.status(), stead_sys::json::from_slice(response.body()).unwrap_or_default()))
     }
 
     fn success(&self, status: StatusCode, body: Value) -> Result<Value, String> {

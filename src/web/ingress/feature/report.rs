@@ -131,6 +131,6 @@ impl Ingress {
         }
         let body = Limited::new(response.into_body(), MAX_REPORT_BYTES).collect().await;
         let body = body.map_err(|error| error.to_string())?.to_bytes();
-        serde_json::from_slice(&body).map_err(|error| error.to_string())
+        stead_sys::json::from_slice(&body).map_err(|error| error.to_string())
     }
 }

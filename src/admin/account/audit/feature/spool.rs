@@ -33,7 +33,8 @@ impl Spool {
     pub(super) fn open(path: PathBuf) -> Self {
         let bytes = fs::read(&path).unwrap_or_default();
         let lines = bytes.split(|byte| *byte == b'\n');
-        let entries: Vec<Entry> = lines.filter_map(|it| serde_json::from_slice(it).ok()).collect();
+        let entries: Vec<Entry> =
+            lines.filter_map(|it| stead_sys::json::from_slice(it).ok()).collect();
         Self {
             path,
             sent: entries.len(),

@@ -50,7 +50,7 @@ impl Journal {
         if slot.as_ref().is_none_or(|cache| cache.term != term) {
             let encoded: Value = store.get(LEDGER_PATH).ok()?.unwrap_or_default();
             // Repeating the active alerts is better than sending none.
-            let ledger = serde_json::from_value(encoded.clone()).unwrap_or_default();
+            let ledger = stead_sys::json::from_value(encoded.clone()).unwrap_or_default();
             *slot = Some(Cache { term, ledger, encoded, unsaved_since: None });
         }
         let cache = slot.as_mut()?;

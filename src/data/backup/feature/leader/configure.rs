@@ -203,7 +203,7 @@ fn requested_repository(
     let invalid = |text: &str| fail(ErrorKind::Invalid, text);
     let target: Target = match (&request.target, current) {
         // The parser's message can quote a credential.
-        (Some(target), _) => serde_json::from_value(target.clone())
+        (Some(target), _) => stead_sys::json::from_value(target.clone())
             .map_err(|_| invalid("invalid target; hint: use `stead backup init` to set it"))?,
         (None, Some(current)) => current.target.clone(),
         (None, None) => return Err(invalid("a target is required to set up backups")),

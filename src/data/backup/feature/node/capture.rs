@@ -254,7 +254,7 @@ pub(super) async fn thaw_leftovers(local: &Local<'_>) {
     let _only_pause = local.cx.volumes.pause.lock().await;
     let record = local.dir.join(FROZEN_FILE);
     if let Ok(bytes) = fs::read(&record) {
-        drop(Frozen { record, files: serde_json::from_slice(&bytes).unwrap_or_default() });
+        drop(Frozen { record, files: stead_sys::json::from_slice(&bytes).unwrap_or_default() });
     }
     local.client.release_paths(HOLD_ID).await;
 }

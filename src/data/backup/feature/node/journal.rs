@@ -167,7 +167,7 @@ impl Operation {
         let path = local.dir.join(format!("{id}{SUFFIX}"));
         let action = format!("read {}", path.display());
         let read = move || match fs::read(path) {
-            Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
+            Ok(bytes) => Ok(Some(stead_sys::json::from_slice(&bytes)?)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         };

@@ -294,10 +294,10 @@ pub(super) async fn call<T: DeserializeOwned>(
         if !line.ends_with(b"\n") {
             return Err(lost("its agent stopped"));
         }
-        match serde_json::from_slice(&line).map_err(invalid)? {
+        match stead_sys::json::from_slice(&line).map_err(invalid)? {
             Event::Progress(progress) if progress.phase.is_empty() => {}
             Event::Progress(progress) => on_progress(progress),
-            Event::Done(value) => return serde_json::from_value(value).map_err(invalid),
+            Event::Done(value) => return stead_sys::json::from_value(value).map_err(invalid),
             Event::Failed { kind, text } => {
                 let known = KINDS.iter().find(|(name, _)| *name == kind);
                 return Err(fail(known.map_or(ErrorKind::Internal, |(_, kind)| *kind), text));

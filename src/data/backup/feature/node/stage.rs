@@ -91,7 +91,7 @@ pub(super) fn in_place(survey: &Survey, item: &Item) -> NodeApiResult<(String, E
             == (&item.volume_key, &item.namespace, &item.name)
     });
     let source = current.unwrap_or(item);
-    let mut definition: Option<HostVolume> = serde_json::from_value(source.definition.clone()).ok();
+    let mut definition: Option<HostVolume> = stead_sys::json::from_ref(&source.definition).ok();
     if let Some(deleted) = definition.take_if(|_| current.is_none()) {
         definition = Some(match deleted.plugin_id.as_str() {
             MKDIR_PLUGIN | NAMED_PLUGIN => renew(survey, deleted),

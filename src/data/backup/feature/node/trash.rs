@@ -79,7 +79,7 @@ pub(super) fn describe(survey: &Survey, entry: &Entry) -> Record {
         host_path: join(&item.host_path, offset).display().to_string(),
         ..TrashEntry::default()
     };
-    let definition = serde_json::from_value(item.definition.clone()).ok();
+    let definition = stead_sys::json::from_ref(&item.definition).ok();
     Record { entry: described, definition, ..Record::default() }
 }
 

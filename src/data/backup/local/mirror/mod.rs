@@ -69,7 +69,7 @@ impl Base {
 }
 
 fn read_index(copy: &Path) -> Option<HashMap<u64, Origin>> {
-    serde_json::from_slice(&fs::read(Record::index(copy)).ok()?).ok()
+    stead_sys::json::from_slice(&fs::read(Record::index(copy)).ok()?).ok()
 }
 
 /// Returns whether a copy in `to` can probably share the blocks of `from`.

@@ -34,7 +34,7 @@ impl NodeState {
         let path = config.data_dir.join(FILE);
         let state = match blocking(move || std::fs::read(path)).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Self::default(),
-            read => read.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()),
+            read => read.ok().and_then(|bytes| stead_sys::json::from_slice(&bytes).ok()),
         };
         state.unwrap_or_else(|| {
             // The parser's message could quote the key.

@@ -78,7 +78,7 @@ impl Builds<'_> {
         while let Some(chunk) = events.next().await.map_err(failed(CONTEXT))? {
             pending.extend_from_slice(&chunk);
             while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
-                let event = serde_json::from_slice(pending.drain(..=end).as_slice());
+                let event = stead_sys::json::from_slice(pending.drain(..=end).as_slice());
                 match event {
                     Ok(Event::Building(name)) if !is_quiet => {
                         self.files.status("Image", &name, "Building");

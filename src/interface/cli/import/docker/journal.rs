@@ -200,7 +200,7 @@ impl Journal {
     }
 
     pub(super) fn load(cx: &Context<'_>) -> Result<Option<Self>> {
-        match fs::read(path(cx)).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+        match fs::read(path(cx)).and_then(|bytes| Ok(stead_sys::json::from_slice(&bytes)?)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             loaded => loaded.map_err(|error| failure(cx, "read", &error)),
         }

@@ -44,7 +44,7 @@ pub(super) fn rewrite(path: &Path) -> Result<(), Failure> {
     let mut rows = Vec::new();
     for row in snapshot.by_ref() {
         let StoredRow(table, key, raw) = row.map_err(|error| read_failure(path)(&error))?;
-        let redacted = serde_json::from_str(raw.get()).and_then(|mut value: Value| {
+        let redacted = stead_sys::json::from_str(raw.get()).and_then(|mut value: Value| {
             redact(&mut value);
             to_raw_value(&value)
         });

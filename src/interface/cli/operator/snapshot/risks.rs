@@ -27,12 +27,14 @@ pub(super) async fn report(client: &Client, path: &Path) -> Result<BTreeSet<JobK
     for StoredRow(table, _, value) in open(path)?.flatten() {
         match table.as_str() {
             "jobs" => jobs.extend(
-                serde_json::from_str::<Job>(value.get())
+                stead_sys::json::from_str::<Job>(value.get())
                     .ok()
                     .filter(|it| !it.stop && it.parent_id.is_empty()),
             ),
             "allocs" => allocs.extend(
-                serde_json::from_str::<Allocation>(value.get()).ok().filter(|it| !it.is_terminal()),
+                stead_sys::json::from_str::<Allocation>(value.get())
+                    .ok()
+                    .filter(|it| !it.is_terminal()),
             ),
             _ => {}
         }
@@ -40,7 +42,7 @@ pub(super) async fn report(client: &Client, path: &Path) -> Result<BTreeSet<JobK
     for job in &jobs {
         let (key, namespace) = (job.key(), job.namespace.as_str());
         let current = client.find(v1::job(&job.id).namespace(namespace).json()).await;
-        let current = current.and_then(|it| serde_json::from_value::<Job>(it).ok());
+        let current = current.and_then(|it| stead_sys::json::from_value::<Job>(it).ok());
         let Some(current) = current.filter(|it| it.submit_time != job.submit_time) else {
             continue;
         };

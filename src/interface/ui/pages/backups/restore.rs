@@ -87,7 +87,7 @@ fn subjects<'a>(backups: &'a [Backup], jobs: &'a [JobStub]) -> BTreeSet<Subject<
 
 fn subject_select(cx: &Context, subjects: &BTreeSet<Subject<'_>>) -> Markup {
     let [kind, name, namespace, node]: [String; 4] =
-        serde_json::from_str(cx.query.get("subject")).unwrap_or_default();
+        stead_sys::json::from_str(cx.query.get("subject")).unwrap_or_default();
     let is_selected = |it: &Subject<'_>| {
         it.kind == kind
             && it.name == name
@@ -128,7 +128,7 @@ fn backup_select(cx: &Context, backups: &[Backup]) -> Markup {
 /// Returns the request of a form. The API rejects one without a valid subject.
 fn request(cx: &Context) -> RestoreRequest {
     let [kind, name, namespace, node]: [String; 4] =
-        serde_json::from_str(cx.form.get("subject")).unwrap_or_default();
+        stead_sys::json::from_str(cx.form.get("subject")).unwrap_or_default();
     let (job, volume) = if kind == "job" { (name, String::new()) } else { (String::new(), name) };
     let (backup_id, beside) = (cx.form.get("backup").to_owned(), cx.form.flag("beside"));
     RestoreRequest { volume, job, namespace, node, backup_id, beside, ..RestoreRequest::default() }

@@ -16,7 +16,7 @@ use super::outline::{is_name_char, outline};
 pub(super) fn as_file(submission: &JobSubmission) -> String {
     let mut text = String::new();
     // Writing to a `String` cannot fail.
-    if let Ok(values) = serde_json::from_str::<Map<String, Value>>(&submission.variables) {
+    if let Ok(values) = stead_sys::json::from_str::<Map<String, Value>>(&submission.variables) {
         for (name, value) in &values {
             writeln!(text, "{name} = {}", HclValue(value)).unwrap_or_default();
         }

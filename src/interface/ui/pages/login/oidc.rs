@@ -56,7 +56,8 @@ impl Pending {
 
     /// Returns the pending login in a cookie, if `state` belongs to it.
     fn decode(cookie: &str, state: &str) -> Option<Self> {
-        let pending: Self = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(cookie).ok()?).ok()?;
+        let pending: Self =
+            stead_sys::json::from_slice(&URL_SAFE_NO_PAD.decode(cookie).ok()?).ok()?;
         (!state.is_empty() && pending.state == state).then_some(pending)
     }
 

@@ -219,7 +219,7 @@ async fn servers(cx: &Context) -> Option<ClusterHealth> {
     match cx.api.unwatched().call(v1::cluster_health()).await {
         Ok(health) => Some(health),
         Err(error) if error.status == StatusCode::TOO_MANY_REQUESTS => {
-            api::decode(serde_json::from_str(&error.message).ok()?).ok()
+            api::decode(stead_sys::json::from_str(&error.message).ok()?).ok()
         }
         Err(_) => None,
     }

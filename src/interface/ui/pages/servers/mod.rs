@@ -52,7 +52,7 @@ async fn health(cx: &Context) -> Option<ClusterHealth> {
         Ok(report) => Some(report),
         // The report of an unhealthy cluster has this status.
         Err(error) if error.status == StatusCode::TOO_MANY_REQUESTS => {
-            api::decode(serde_json::from_str(&error.message).ok()?).ok()
+            api::decode(stead_sys::json::from_str(&error.message).ok()?).ok()
         }
         Err(_) => None,
     }

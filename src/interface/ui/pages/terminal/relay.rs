@@ -220,7 +220,7 @@ impl Relay<'_> {
             Some(Message::Text(text)) if text.as_str() == "ack" => {
                 self.next_frame.get_or_insert_with(|| now() + FRAME_INTERVAL);
             }
-            Some(Message::Text(text)) => self.new_size = serde_json::from_str(&text).ok(),
+            Some(Message::Text(text)) => self.new_size = stead_sys::json::from_str(&text).ok(),
             Some(Message::Binary(bytes)) if bytes.contains(&CTRL_C) => {
                 self.read_ahead_until = now() + READ_AHEAD_TIME;
             }
@@ -233,7 +233,7 @@ impl Relay<'_> {
     fn on_output(&mut self, message: Option<tungstenite::Result<ExecMessage>>) -> ControlFlow<End> {
         match message {
             Some(Ok(ExecMessage::Text(text))) => {
-                let frame: ExecFrame = serde_json::from_str(&text).unwrap_or_default();
+                let frame: ExecFrame = stead_sys::json::from_str(&text).unwrap_or_default();
                 if frame.exited {
                     return Break(Ok(frame.result.exit_code));
                 }

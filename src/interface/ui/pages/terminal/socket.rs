@@ -113,7 +113,7 @@ async fn run(
     call: SessionCall,
 ) -> std::result::Result<i64, String> {
     let start = match tokio::time::timeout(START_TIMEOUT, browser.recv()).await {
-        Ok(Some(Ok(Message::Text(text)))) => serde_json::from_str::<Start>(&text).ok(),
+        Ok(Some(Ok(Message::Text(text)))) => stead_sys::json::from_str::<Start>(&text).ok(),
         _ => None,
     };
     let start = start.ok_or("The browser did not start a session.")?;

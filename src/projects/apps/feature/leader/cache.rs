@@ -44,11 +44,11 @@ async fn find(path: PathBuf, prefix: String) -> Option<String> {
 }
 
 pub(super) async fn contents(path: PathBuf) -> Option<Contents> {
-    serde_json::from_str(&find(path, String::new()).await?).ok()
+    stead_sys::json::from_str(&find(path, String::new()).await?).ok()
 }
 
 pub(super) async fn files(path: PathBuf, id: &str) -> Option<Files> {
-    serde_json::from_str(&find(path, format!("{id} ")).await?).ok()
+    stead_sys::json::from_str(&find(path, format!("{id} ")).await?).ok()
 }
 
 /// Deletes all files but `kept`. A failure only wastes space until the next call.

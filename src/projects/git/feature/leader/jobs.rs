@@ -115,7 +115,7 @@ async fn plan(
     job["Meta"][JOB_META] = json!(name);
     let call = v1::plan_job(id).body(&json!({ "Job": job, "Diff": true }));
     let JobPlan { diff, warnings, failed_tg_allocs, .. } = run.api()?.send(call).await?;
-    if serde_json::from_value::<DiffHeader>(diff).is_ok_and(|it| it.kind == "None") {
+    if stead_sys::json::from_value::<DiffHeader>(diff).is_ok_and(|it| it.kind == "None") {
         run.output(&format!("{id} is unchanged")).await;
         return Ok(None);
     }

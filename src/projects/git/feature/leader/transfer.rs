@@ -136,7 +136,7 @@ impl Target {
             while let Some(Ok(chunk)) = events.next().await {
                 pending.extend_from_slice(&chunk);
                 while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
-                    let event = serde_json::from_slice(pending.drain(..=end).as_slice());
+                    let event = stead_sys::json::from_slice(pending.drain(..=end).as_slice());
                     match event {
                         Ok(Event::Building(name)) => run.log(&format!("Building {name}")).await,
                         Ok(Event::Output(line)) => run.output(&line).await,

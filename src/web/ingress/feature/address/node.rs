@@ -48,7 +48,7 @@ fn file(ingress: &Ingress) -> PathBuf {
 fn hold(file: &Path, wanted: Option<&[IpAddr]>) -> io::Result<()> {
     let _turn = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
     let text = text_file::read(file).unwrap_or_default();
-    let earlier: Vec<IpAddr> = serde_json::from_str(&text).unwrap_or_default();
+    let earlier: Vec<IpAddr> = stead_sys::json::from_str(&text).unwrap_or_default();
     let wanted = wanted.unwrap_or(&earlier);
     if wanted != earlier {
         // The file lists every address that the host has, also after a crash.

@@ -30,7 +30,7 @@ pub(crate) fn encode_claims(claims: &[Claim]) -> Variables {
 pub(super) fn decode(variables: &Variables) -> Vec<Claim> {
     let parts = variables.iter().filter(|(path, _)| path.starts_with(CLAIMS_PREFIX));
     let lines = parts.filter_map(|(_, items)| items.get(ITEM)).flat_map(|part| part.lines());
-    lines.filter_map(|line| serde_json::from_str(line).ok()).collect()
+    lines.filter_map(|line| stead_sys::json::from_str(line).ok()).collect()
 }
 
 #[cfg(test)]

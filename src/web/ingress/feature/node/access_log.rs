@@ -48,7 +48,7 @@ fn open(dir: &Path, name: &str) -> io::Result<File> {
 
 impl Reader {
     fn matches(&self, line: &[u8]) -> bool {
-        let Ok(entry) = serde_json::from_slice::<Entry>(line) else { return false };
+        let Ok(entry) = stead_sys::json::from_slice::<Entry>(line) else { return false };
         let route = stead_routes::routes::original_name(&entry.route).trim_end_matches("+http");
         let short = route.split_once('/').map_or(route, |(_, name)| name);
         self.name.is_empty() || [route, short, &entry.route, &entry.host].contains(&&*self.name)

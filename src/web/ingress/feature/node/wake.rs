@@ -46,7 +46,7 @@ pub(super) async fn serve(ingress: &Ingress) {
 async fn respond(ingress: &Ingress, mut stream: UnixStream) -> io::Result<()> {
     let (mut json, mut limited) = (Vec::new(), (&mut stream).take(MAX_MESSAGE_BYTES));
     timeout(READ_TIMEOUT, limited.read_to_end(&mut json)).await??;
-    let call: Call = serde_json::from_slice(&json)?;
+    let call: Call = stead_sys::json::from_slice(&json)?;
     let reply = match Box::pin(execute(ingress, &call)).await {
         Ok(reply) => reply,
         Err(error) if error.kind == ErrorKind::Conflict => Reply::Failed,

@@ -48,7 +48,7 @@ pub(crate) fn method(ingress: &Arc<Ingress>) -> NodeMethod {
 }
 
 fn decode<T: DeserializeOwned>(value: Value) -> NodeApiResult<T> {
-    serde_json::from_value(value)
+    stead_sys::json::from_value(value)
         .map_err(|error| fail(ErrorKind::Internal, format!("invalid response: {error}")))
 }
 

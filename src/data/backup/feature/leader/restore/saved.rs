@@ -27,7 +27,7 @@ pub(super) async fn definition(
     };
     let item = backup.find(Kind::Jobs).ok_or_else(missing)?;
     let json = session.read(&item.snapshot, &item.path, MAX_FILE_BYTES).await?;
-    let all: Vec<Definition> = serde_json::from_slice(&json).map_err(|_| missing())?;
+    let all: Vec<Definition> = stead_sys::json::from_slice(&json).map_err(|_| missing())?;
     let found = all.into_iter().find(|it| it.job.namespace == job.namespace && it.job.id == job.id);
     found.ok_or_else(missing)
 }

@@ -97,7 +97,7 @@ impl Local<'_> {
     pub(super) async fn load(self) -> NodeApiResult<Manifest> {
         self.access("read", |_, path| match fs::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Manifest::default()),
-            bytes => Ok(serde_json::from_slice(&bytes?)?),
+            bytes => Ok(stead_sys::json::from_slice(&bytes?)?),
         })
         .await
     }

@@ -68,7 +68,7 @@ impl Saved {
         let path = self.dir.join(FILE);
         let text = blocking(move || fs::read_to_string(path)).await.ok()?;
         let json = self.key.decrypt(FILE, &text);
-        let feed = json.and_then(|json| serde_json::from_slice(&json).ok());
+        let feed = json.and_then(|json| stead_sys::json::from_slice(&json).ok());
         if feed.is_none() {
             tracing::warn!("ingress: the stored routes are unreadable; waiting for a leader");
             self.put(&Feed::default());
