@@ -81,6 +81,8 @@ pub mod regexp;
 pub mod resources;
 pub mod root_key;
 pub mod service;
+#[doc(hidden)]
+pub mod shared_json;
 pub mod sleep;
 pub mod snapshot;
 pub mod sparse_json;

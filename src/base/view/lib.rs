@@ -78,6 +78,57 @@ pub use standby::*;
 pub use stead_model::trash::{TrashEntry, TrashList, trash_notice};
 pub use update::*;
 
+// The responses that several crates read.
+stead_sys::share_json_readers![
+    AclPolicy,
+    AclToken,
+    AgentSelf,
+    AlertReport,
+    AllocStats,
+    Allocation,
+    AuthMethod,
+    AutoscalerStatus,
+    BackupConfigured,
+    BackupOverview,
+    BackupSetup,
+    CheckResult,
+    ClusterHealth,
+    ConnectStatus,
+    DataCopies,
+    DataListing,
+    DataOperation,
+    Deployment,
+    Evaluation,
+    Failover,
+    Finding,
+    HostStats,
+    ImageUpdates,
+    IngressReport,
+    Job,
+    JobData,
+    JobPlan,
+    JobStub,
+    JobVersions,
+    Members,
+    MeshStatus,
+    Move,
+    Namespace,
+    Node,
+    NodeStub,
+    RaftConfiguration,
+    RestorePlan,
+    ScaleStatus,
+    ServiceInstance,
+    Standby,
+    UsageHistory,
+    VariableStub,
+    WriteResult,
+    account::User,
+    git::Log,
+    git::Repository,
+    reach::AppReach
+];
+
 #[cfg(test)]
 mod tests {
     use serde::de::value::Error;
