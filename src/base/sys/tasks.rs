@@ -2,14 +2,20 @@
 //!
 //! A `TaskSet` owns the tasks that it spawns: each has a name, watches one cancellation token, and
 //! is awaited on shutdown. These are not Nomad tasks.
+//!
+//! Tokio generates its task code for each type of future or closure, so both are boxed first.
 
+use std::any::Any;
 use std::io;
+use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
+use tokio::task::{JoinError, JoinHandle};
 pub use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
@@ -104,8 +110,35 @@ pub fn shut_down(runtime: Runtime, grace: Duration) {
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let work = crash::inherit(work);
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+    spawn_blocking(crash::inherit(work)).await.map_err(io::Error::other)?
+}
+
+/// Like [`tokio::task::spawn_blocking`], but all callers share one copy of the task code.
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
+    let work = move || -> AnyOutput { Box::new(work()) };
+    Blocking { task: spawn_erased(Box::new(work)), output: PhantomData }
+}
+
+type AnyOutput = Box<dyn Any + Send>;
+
+fn spawn_erased(work: Box<dyn FnOnce() -> AnyOutput + Send>) -> JoinHandle<AnyOutput> {
+    tokio::task::spawn_blocking(work)
+}
+
+/// Future returned by [`spawn_blocking`]. The work continues if it is dropped.
+#[derive(Debug)]
+pub struct Blocking<T> {
+    task: JoinHandle<AnyOutput>,
+    output: PhantomData<fn() -> T>,
+}
+
+impl<T: 'static> Future for Blocking<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let polled = Pin::new(&mut self.task).poll(cx);
+        polled.map_ok(|output| *output.downcast::<T>().expect("the work returns a T"))
+    }
 }
 
 /// Runs CPU-intensive work in place, after handing this worker's other tasks to another thread.
@@ -168,9 +201,12 @@ impl TaskSet {
     where
         F: Future<Output = ()> + Send + 'static,
     {
+        self.spawn_boxed(name, Box::pin(future));
+    }
+
+    fn spawn_boxed(&self, name: &str, future: BoxFuture<'static, ()>) {
         let span = tracing::info_span!("task", owner = %self.owner, name = %name);
         if let Some(scope) = self.scope.clone() {
-            let future: futures::future::BoxFuture<'static, ()> = Box::pin(future);
             let contained = async move {
                 scope.contain(future).await;
             };
@@ -216,5 +252,24 @@ impl TaskSet {
         self.stop.cancel();
         self.tracker.close();
         tokio::time::timeout(grace, self.tracker.wait()).await.is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn blocking_work_returns_its_output_or_its_panic() {
+        assert_eq!(spawn_blocking(|| "done").await.unwrap(), "done");
+        let error = spawn_blocking::<()>(|| panic!("broken")).await.unwrap_err();
+        assert_eq!(crash::panic_message(&*error.into_panic()), "broken");
+    }
+
+    #[tokio::test]
+    async fn blocking_work_runs_without_being_awaited() {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        drop(spawn_blocking(move || sender.send(1)));
+        assert_eq!(receiver.await, Ok(1));
     }
 }

@@ -42,7 +42,7 @@ impl HttpClientConfig {
     ) -> Result<ClientBuilder, ClientBuildError> {
         let (config, tls) = (self.clone(), tls.cloned());
         let load = move || config.tls_config(tls.as_ref());
-        let loaded = tokio::task::spawn_blocking(load).await.map_err(rejected)?;
+        let loaded = crate::tasks::spawn_blocking(load).await.map_err(rejected)?;
         let builder = self.builder()?.redirect(Policy::none()).tcp_keepalive(TCP_KEEPALIVE);
         Ok(builder.tls_backend_preconfigured(loaded?))
     }

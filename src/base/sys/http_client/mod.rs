@@ -173,7 +173,7 @@ impl HttpClientConfig {
     ) -> Result<Client, ClientBuildError> {
         let config = self.clone();
         let build = move || config.build(verify, redirects, trusted);
-        let built = tokio::task::spawn_blocking(build).await;
+        let built = crate::tasks::spawn_blocking(build).await;
         built.unwrap_or_else(|error| Err(ClientBuildError::Ended(error.to_string())))
     }
 

@@ -49,7 +49,7 @@ fn io_error(error: &io::Error) -> HttpError {
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, HttpError> + Send + 'static,
 ) -> Result<T, HttpError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = stead_sys::tasks::spawn_blocking(work).await;
     done.unwrap_or_else(|error| Err(HttpError::nomad(ErrorKind::Internal, error.to_string())))
 }
 
@@ -152,7 +152,7 @@ pub(crate) async fn restore(cx: &Context, request: Request<Body>) -> HandlerResu
     })
     .await?;
     let (batches, rows) = mpsc::channel(1);
-    let reading = tokio::task::spawn_blocking(move || send_batches(&file, &batches));
+    let reading = stead_sys::tasks::spawn_blocking(move || send_batches(&file, &batches));
     let restored = server.restore(restorable, rows).await;
     // The reader exits when the receiver is dropped.
     drop(reading.await);

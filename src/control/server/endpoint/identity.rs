@@ -252,7 +252,7 @@ impl Server {
         work: impl FnOnce(&Keyring) -> Result<T, KeyringError> + Send + 'static,
     ) -> Result<T, ServerError> {
         let keyring = self.inner.config.keyring.clone();
-        let done = tokio::task::spawn_blocking(move || work(&keyring)).await;
+        let done = stead_sys::tasks::spawn_blocking(move || work(&keyring)).await;
         done.unwrap_or(Err(KeyringError::Stopped)).map_err(ServerError::Keyring)
     }
 }

@@ -117,7 +117,7 @@ async fn upload(
         return session::transfer(socket, io::stdin(), io::sink()).await;
     }
     let ((reader, writer), source) = (io::pipe().map_err(local_error)?, absolute(&args.source)?);
-    let packed = tokio::task::spawn_blocking(move || {
+    let packed = stead_sys::tasks::spawn_blocking(move || {
         copy::pack(File::open("/")?.as_fd(), &source, follows_link, BufWriter::new(writer))
     });
     let sent = session::transfer(socket, reader, io::sink()).await;
@@ -143,7 +143,7 @@ async fn download(
     }
     let (mut reader, writer) = io::pipe().map_err(local_error)?;
     let (path, ownership) = (absolute(&args.destination)?, Ownership::Caller);
-    let unpacked = tokio::task::spawn_blocking(move || {
+    let unpacked = stead_sys::tasks::spawn_blocking(move || {
         let root = File::open("/")?;
         let destination =
             Destination { root: root.as_fd(), path: &path, is_single: true, ownership };

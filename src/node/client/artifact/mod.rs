@@ -240,7 +240,7 @@ impl ArtifactFetcher {
         let _cancel_on_drop = CancelOnDrop(Arc::clone(&cancelled));
         let bytes = self.limits.unpacked.min(available_bytes(&target.base));
         let budget = Budget { bytes, entries: self.limits.files, cancelled };
-        let written = tokio::task::spawn_blocking(stead_sys::crash::inherit(move || {
+        let written = stead_sys::tasks::spawn_blocking(stead_sys::crash::inherit(move || {
             let dir = ConfinedDir::open(&target.base, &path, target.owner)
                 .map_err(FetchFailure::Write)?;
             install(file, &source, name.as_deref(), budget, &dir)

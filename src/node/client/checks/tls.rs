@@ -86,7 +86,7 @@ impl RootStore {
         let read = || async {
             let provider = Arc::clone(provider);
             // Loading the certificates blocks for about 100 ms.
-            let read = tokio::task::spawn_blocking(move || Verifier::new(provider)).await;
+            let read = stead_sys::tasks::spawn_blocking(move || Verifier::new(provider)).await;
             let verifier = read.map_err(|error| error.to_string())?;
             let verifier = verifier.map_err(|error| error.to_string())?;
             Ok(Arc::new(verifier) as Arc<dyn ServerCertVerifier>)

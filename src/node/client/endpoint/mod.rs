@@ -375,7 +375,7 @@ impl ClientEndpoint {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ClientError> + Send + 'static,
 ) -> Result<T, ClientError> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| {
+    stead_sys::tasks::spawn_blocking(work).await.unwrap_or_else(|error| {
         let text = format!("blocking task failed: {error}");
         Err(ClientError::File { text, missing: false })
     })
