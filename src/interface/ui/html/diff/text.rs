@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
-use similar::{ChangeTag, TextDiff};
+use similar::algorithms::{Capture, Compact, Replace, myers};
+use similar::{ChangeTag, DiffOp};
 
 use crate::html::format;
 
@@ -13,18 +14,25 @@ const CONTEXT_LINES: usize = 3;
 const MAX_LINES: usize = 2_000;
 const MAX_LINE_CHARS: usize = 2_000;
 
+/// Calls one algorithm directly, because `similar::TextDiff` compiles all of them.
+fn operations<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<DiffOp> {
+    let deadline = Some(stead_sys::clock::monotonic() + TIMEOUT);
+    let mut hook = Compact::new(Replace::new(Capture::new()), old, new);
+    let Ok(()) = myers::diff_deadline(&mut hook, old, 0..old.len(), new, 0..new.len(), deadline);
+    hook.into_inner().into_inner().into_ops()
+}
+
 /// Returns the changed lines with their context. In a card, the result reaches the edges.
 pub(crate) fn text_diff(old: &str, new: &str) -> Markup {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
     if old == new {
         return html! { p.muted { "The lines are the same." } };
     }
-    let diff = TextDiff::configure().timeout(TIMEOUT).diff_slices(&old, &new);
-    let hunks = diff.grouped_ops(CONTEXT_LINES);
+    let hunks = similar::group_diff_ops(operations(&old, &new), CONTEXT_LINES);
     // `None` separates two hunks.
     let mut rows = (hunks.iter())
         .flat_map(|hunk| {
-            let changes = hunk.iter().flat_map(|op| diff.iter_changes(op));
+            let changes = hunk.iter().flat_map(|op| op.iter_changes(&old, &new));
             std::iter::once(None).chain(changes.map(Some))
         })
         .skip(1);
