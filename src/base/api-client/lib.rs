@@ -10,6 +10,8 @@
 pub mod v1;
 
 use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 
 pub use futures::future::BoxFuture;
 pub use http::Method;
@@ -69,13 +71,14 @@ impl<T> Call<T> {
 
     /// Adds query parameters.
     pub fn query(mut self, pairs: &[(&str, &str)]) -> Self {
-        self.query.extend(pairs.iter().map(|&(name, value)| (name.into(), value.into())));
+        append(&mut self.query, pairs);
         self
     }
 
     /// Adds the query parameters whose value is not empty.
-    pub fn given(self, pairs: &[(&str, &str)]) -> Self {
-        pairs.iter().filter(|it| !it.1.is_empty()).fold(self, |call, it| call.with(it.0, it.1))
+    pub fn given(mut self, pairs: &[(&str, &str)]) -> Self {
+        append_given(&mut self.query, pairs);
+        self
     }
 
     /// Selects a namespace, or all with `*`. An empty name leaves the choice to the transport.
@@ -100,21 +103,12 @@ impl<T> Call<T> {
 
     /// Returns the query parameters, in order.
     pub fn pairs(&self) -> Vec<(&str, &str)> {
-        self.query.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
+        borrow_pairs(&self.query)
     }
 
     /// Returns the encoded path and query.
     pub fn target(&self) -> String {
-        let mut target = self.path.clone();
-        for (number, (name, value)) in self.query.iter().enumerate() {
-            target.extend([
-                if number == 0 { "?" } else { "&" },
-                &escape(name),
-                "=",
-                &escape(value),
-            ]);
-        }
-        target
+        encode_target(&self.path, &self.query)
     }
 
     /// Returns the encoded body.
@@ -126,9 +120,26 @@ impl<T> Call<T> {
 impl<T: DeserializeOwned> Call<T> {
     /// Sends the request, and decodes the response with Go's rules: `null` and missing fields are
     /// zero values, and unknown fields are ignored.
-    pub async fn send<E>(self, transport: &dyn Transport<Error = E>) -> Result<T, E> {
-        let json = transport.carry(self.json()).await?;
-        stead_api::decode::from_value(json).map_err(|cause| transport.undecodable(cause))
+    pub fn send<E>(self, transport: &dyn Transport<Error = E>) -> Pending<'_, T, E> {
+        Pending { json: transport.carry(self.json()), transport, response: PhantomData }
+    }
+}
+
+/// Future returned by [`Call::send`]. An `async fn` would generate a state machine for each `T`.
+#[must_use = "the request is sent only when awaited"]
+#[expect(missing_debug_implementations, reason = "futures do not implement Debug")]
+pub struct Pending<'a, T, E> {
+    json: BoxFuture<'a, Result<Value, E>>,
+    transport: &'a dyn Transport<Error = E>,
+    response: PhantomData<fn() -> T>,
+}
+
+impl<T: DeserializeOwned, E> Future for Pending<'_, T, E> {
+    type Output = Result<T, E>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let decoded = stead_api::decode::from_value(ready!(self.json.as_mut().poll(cx))?);
+        Poll::Ready(decoded.map_err(|cause| self.transport.undecodable(cause)))
     }
 }
 
@@ -175,6 +186,30 @@ macro_rules! views {
             $($(#[$inner])* $(#[serde(rename = $key)])? $vis $field: $type),*
         }
     )*};
+}
+
+// These are not methods of `Call`, which are compiled for each of hundreds of response types.
+
+fn append(query: &mut Vec<(String, String)>, pairs: &[(&str, &str)]) {
+    query.extend(pairs.iter().map(|&(name, value)| (name.into(), value.into())));
+}
+
+fn append_given(query: &mut Vec<(String, String)>, pairs: &[(&str, &str)]) {
+    for pair in pairs.iter().filter(|it| !it.1.is_empty()) {
+        append(query, &[*pair]);
+    }
+}
+
+fn borrow_pairs(query: &[(String, String)]) -> Vec<(&str, &str)> {
+    query.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
+}
+
+fn encode_target(path: &str, query: &[(String, String)]) -> String {
+    let mut target = path.to_owned();
+    for (number, (name, value)) in query.iter().enumerate() {
+        target.extend([if number == 0 { "?" } else { "&" }, &escape(name), "=", &escape(value)]);
+    }
+    target
 }
 
 fn fill(pattern: &str, names: &[&str]) -> String {
