@@ -10,12 +10,24 @@ use super::list;
 use super::query::Query;
 use super::response::{self, HandlerResult};
 
+/// A query whose type is erased, so that the routes share the code that waits.
+type Read<'a, T> = &'a mut (dyn FnMut(&State) -> (Index, T) + Send);
+
 /// Responds with a paginated list. `read` returns the index and the keyed rows in ascending order.
 pub(crate) async fn rows(
     cx: &Context,
     query: &Query,
     topics: &[Topic],
-    read: impl FnMut(&State) -> (Index, Vec<(String, Value)>),
+    mut read: impl FnMut(&State) -> (Index, Vec<(String, Value)>) + Send,
+) -> HandlerResult {
+    erased_rows(cx, query, topics, &mut read).await
+}
+
+async fn erased_rows(
+    cx: &Context,
+    query: &Query,
+    topics: &[Topic],
+    read: Read<'_, Vec<(String, Value)>>,
 ) -> HandlerResult {
     typed_rows(cx, query, topics, read, Value::clone, |_: &State, row| row).await
 }
@@ -45,11 +57,21 @@ pub(crate) async fn object(
     query: &Query,
     topics: &[Topic],
     missing: &str,
-    mut read: impl FnMut(&State) -> (Index, Option<Value>),
+    mut read: impl FnMut(&State) -> (Index, Option<Value>) + Send,
+) -> HandlerResult {
+    erased_object(cx, query, topics, missing, &mut read).await
+}
+
+async fn erased_object(
+    cx: &Context,
+    query: &Query,
+    topics: &[Topic],
+    missing: &str,
+    read: Read<'_, Option<Value>>,
 ) -> HandlerResult {
     query.validate()?;
     let (after, wait) = query.wait()?;
-    let (_, index, found) = cx.watch()?.block(topics, after, wait, |state| read(state)).await;
+    let (_, index, found) = cx.watch()?.block(topics, after, wait, read).await;
     match found {
         Some(value) => response::indexed(query, index, &value),
         None => Ok(response::not_found(index, missing)),

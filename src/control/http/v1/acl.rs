@@ -158,7 +158,7 @@ pub(crate) async fn read_role_by_name(cx: &Context, query: &Query, name: &str) -
 async fn find_role(
     cx: &Context,
     query: &Query,
-    find: impl Fn(&State) -> Option<Arc<AclRole>>,
+    find: impl Fn(&State) -> Option<Arc<AclRole>> + Sync,
 ) -> HandlerResult {
     let topic = Topic::Table(Table::AclRoles);
     blocking_query::object(cx, query, &[topic], "ACL role not found", |state| {
