@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use http::Method;
 use serde::de::DeserializeOwned;
 use stead_feature::calls::{json_body, read_json};
 use stead_feature::{Store, fail};
 use stead_http::Body;
-use stead_http::node_api::NodeApiResult;
+use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::{Node, NodeId, NodeStatus};
 use stead_state::{Table, Topic};
 use stead_sys::error::{Error, ErrorKind};
@@ -60,25 +61,35 @@ impl Remote<'_> {
         self,
         work: impl Future<Output = NodeApiResult<T>>,
     ) -> NodeApiResult<T> {
-        let name = self.lookup()?.name.clone();
-        let changes = self.store.0.watch().wait_for(&[Topic::Table(Table::Nodes)]);
-        let down = async {
-            while self.lookup().is_ok_and(|node| node.status != NodeStatus::Down) {
-                changes.changed().await;
-            }
-        };
+        let node = self.lookup()?;
         let result = tokio::select! {
             result = work => result,
-            _ = tokio::time::timeout(REQUEST_TIMEOUT, down) => {
-                Err(fail(ErrorKind::Unavailable, "it is down or does not respond"))
-            }
+            error = self.lost() => Err(error),
         };
-        result.map_err(|error| match error.kind {
-            ErrorKind::NotFound => {
-                let text = format!("node {name} does not support moves");
-                Error::conflict(text).hint("upgrade its agent").into()
-            }
-            kind => fail(kind, format!("node {name}: {}", error.text)),
+        result.map_err(|error| attribute(&error, &node.name))
+    }
+
+    /// Completes when the node is down or the request has timed out.
+    fn lost(&self) -> BoxFuture<'_, NodeApiError> {
+        Box::pin(async move {
+            let changes = self.store.0.watch().wait_for(&[Topic::Table(Table::Nodes)]);
+            let down = async {
+                while self.lookup().is_ok_and(|node| node.status != NodeStatus::Down) {
+                    changes.changed().await;
+                }
+            };
+            tokio::time::timeout(REQUEST_TIMEOUT, down).await.unwrap_or_default();
+            fail(ErrorKind::Unavailable, "it is down or does not respond")
         })
+    }
+}
+
+fn attribute(error: &NodeApiError, name: &str) -> NodeApiError {
+    match error.kind {
+        ErrorKind::NotFound => {
+            let text = format!("node {name} does not support moves");
+            Error::conflict(text).hint("upgrade its agent").into()
+        }
+        kind => fail(kind, format!("node {name}: {}", error.text)),
     }
 }
