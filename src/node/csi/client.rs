@@ -13,12 +13,13 @@ use hyper_util::rt::TokioIo;
 use nix::fcntl::{OFlag, open};
 use nix::sys::stat::{Mode, SFlag, fstat};
 use prost::Message;
+use prost::bytes::{Buf as _, BufMut as _, Bytes};
 use stead_model::csi::{CONTROLLER_TIMEOUT, MountCapability, Secrets};
 use stead_sys::{error, mount_table};
 use tokio::net::UnixStream;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Request};
-use tonic_prost::ProstCodec;
+use tonic::{Code, Request, Status};
 
 use crate::error::{Cause, CsiError};
 
@@ -89,18 +90,39 @@ impl Client {
         path: &'static str,
     ) -> Result<R, CsiError> {
         let timeout = QUERY_TIMEOUT.min(self.timeout);
-        let result = tokio::time::timeout(timeout, Box::pin(self.attempt(path, (), &[]))).await;
-        result.unwrap_or(Err(Cause::Timeout(timeout))).map_err(|cause| self.error(path, cause))
+        let attempt = Box::pin(self.attempt(path, Bytes::new(), &[]));
+        let result = tokio::time::timeout(timeout, attempt).await;
+        self.decode(path, result.unwrap_or(Err(Cause::Timeout(timeout))))
     }
 
     /// Makes an idempotent call, and retries it after transient errors. `hidden` are the credentials
     /// in the request.
-    pub(crate) async fn call<Q: Message + Clone + 'static, R: Message + Default + 'static>(
+    pub(crate) async fn call<Q: Message, R: Message + Default + 'static>(
         &self,
         path: &'static str,
         request: Q,
         hidden: &[&str],
     ) -> Result<R, CsiError> {
+        self.decode(path, self.retry(path, request.encode_to_vec().into(), hidden).await)
+    }
+
+    fn decode<R: Message + Default>(
+        &self,
+        path: &'static str,
+        response: Result<Bytes, Cause>,
+    ) -> Result<R, CsiError> {
+        let invalid =
+            |error: prost::DecodeError| Cause::of(&Status::internal(error.to_string()), &[]);
+        let decoded = response.and_then(|bytes| R::decode(bytes).map_err(invalid));
+        decoded.map_err(|cause| self.error(path, cause))
+    }
+
+    async fn retry(
+        &self,
+        path: &'static str,
+        request: Bytes,
+        hidden: &[&str],
+    ) -> Result<Bytes, Cause> {
         let attempts = async {
             let (mut delays, mut first) = (RETRY_DELAYS.into_iter(), None);
             loop {
@@ -118,23 +140,22 @@ impl Client {
             }
         };
         let result = tokio::time::timeout(self.timeout, attempts).await;
-        result.unwrap_or(Err(Cause::Timeout(self.timeout))).map_err(|cause| self.error(path, cause))
+        result.unwrap_or(Err(Cause::Timeout(self.timeout)))
     }
 
-    async fn attempt<Q: Message + 'static, R: Message + Default + 'static>(
+    async fn attempt(
         &self,
         path: &'static str,
-        request: Q,
+        request: Bytes,
         hidden: &[&str],
-    ) -> Result<R, Cause> {
+    ) -> Result<Bytes, Cause> {
         let mut grpc = tonic::client::Grpc::new(self.connect().await?)
             .max_decoding_message_size(MAX_RESPONSE_BYTES);
         grpc.ready().await.map_err(|error| Cause::Disconnected(error::chain(&error)))?;
         let mut request = Request::new(request);
         // The plugin receives this deadline. The caller's own is earlier, and gives the error.
         request.set_timeout(self.timeout + Duration::from_secs(1));
-        let codec = ProstCodec::<Q, R>::default();
-        match grpc.unary(request, PathAndQuery::from_static(path), codec).await {
+        match grpc.unary(request, PathAndQuery::from_static(path), RawCodec).await {
             Ok(response) => Ok(response.into_inner()),
             Err(status) => Err(Cause::of(&status, hidden)),
         }
@@ -153,6 +174,43 @@ impl Client {
             .connect_with_connector(connector)
             .await
             .map_err(|error| Cause::Disconnected(error::chain(&error)))
+    }
+}
+
+/// Passes encoded messages on, so that the gRPC client is not compiled for each message type.
+struct RawCodec;
+
+impl Codec for RawCodec {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for RawCodec {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put_slice(&message);
+        Ok(())
+    }
+}
+
+impl Decoder for RawCodec {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
     }
 }
 
