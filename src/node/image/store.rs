@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use stead_sys::clock;
 use tokio::sync::{Notify, OwnedMutexGuard, Semaphore};
 
@@ -247,7 +248,7 @@ where
     T: Send + 'static,
     F: FnOnce() -> Result<T, ImageError> + Send + 'static,
 {
-    match tokio::task::spawn_blocking(work).await {
+    match stead_sys::tasks::spawn_blocking(work).await {
         Ok(result) => result,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
@@ -315,6 +316,24 @@ impl Store {
     ///
     /// Dropping the future cancels the pull. Only completed layers remain.
     pub async fn ensure(
+        &self,
+        request: &Request,
+        progress: &Progress,
+    ) -> Result<Image, ImageError> {
+        self.ensure_boxed(request, progress).await
+    }
+
+    /// Compiles the pull in this crate. An `async fn` is compiled in each crate that awaits it.
+    #[inline(never)]
+    fn ensure_boxed<'a>(
+        &'a self,
+        request: &'a Request,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Image, ImageError>> {
+        Box::pin(self.find_or_pull(request, progress))
+    }
+
+    async fn find_or_pull(
         &self,
         request: &Request,
         progress: &Progress,
