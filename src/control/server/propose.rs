@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use futures::future::BoxFuture;
 use stead_model::{DeploymentId, EvalId, Index};
 use stead_state::{Operation, Reply, State};
 
@@ -34,7 +35,17 @@ impl Proposed {
 impl Server {
     /// Proposes an operation, waits until it is applied and notifies the affected loops. A
     /// rejection by the state machine is returned as an error.
-    pub async fn propose(&self, mut intent: Operation) -> Result<Proposed, ServerError> {
+    pub async fn propose(&self, intent: Operation) -> Result<Proposed, ServerError> {
+        self.propose_boxed(intent).await
+    }
+
+    /// Keeps the proposal's state and its destructor out of every crate that writes.
+    #[inline(never)]
+    fn propose_boxed(&self, intent: Operation) -> BoxFuture<'_, Result<Proposed, ServerError>> {
+        Box::pin(self.run_proposal(intent))
+    }
+
+    async fn run_proposal(&self, mut intent: Operation) -> Result<Proposed, ServerError> {
         self.check_gates(&intent)?;
         let ticket = self.check_command(&mut intent)?;
         let server = self.clone();
