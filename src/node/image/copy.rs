@@ -13,6 +13,7 @@ use super::inventory::Record;
 use super::pull::{LayerPins, write_record};
 use super::reference::Reference;
 use super::store::{Image, Store, blocking};
+use super::writeback::Writeback;
 
 /// An image that is being copied into the store. Dropping it deletes the files.
 #[derive(Debug)]
@@ -21,6 +22,7 @@ pub struct Incoming {
     config: String,
     missing: BTreeSet<Digest>,
     scratch: Scratch,
+    writeback: Arc<Writeback>,
     _pins: LayerPins,
 }
 
@@ -61,7 +63,8 @@ impl Store {
         let pins = LayerPins::new(&self.inner, &diff_ids);
         diff_ids.retain(|id| !self.inner.disk.layer(id).is_dir());
         let (missing, scratch) = (diff_ids.into_iter().collect(), self.inner.disk.scratch()?);
-        Ok(Incoming { record: Arc::new(record), config, missing, scratch, _pins: pins })
+        let writeback = self.inner.disk.writeback()?;
+        Ok(Incoming { record: Arc::new(record), config, missing, scratch, writeback, _pins: pins })
     }
 
     /// Stores an image without a name, once its [directories](Incoming::directories) are complete.
@@ -75,7 +78,8 @@ impl Store {
             Ok(incoming)
         };
         let incoming = blocking(&name, publish).await?;
-        write_record(&self.inner, &name, &record, incoming.config.clone()).await?;
+        let writeback = Arc::clone(&incoming.writeback);
+        write_record(&self.inner, &name, &record, incoming.config.clone(), writeback).await?;
         let now = self.inner.now_ms();
         self.inner.inventory().add_image(Arc::clone(&record), now);
         Ok(self.image(Reference::Id(record.id), &record, lease))

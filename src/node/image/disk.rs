@@ -17,7 +17,7 @@
 //! ```
 //!
 //! A layer is unpacked in `tmp` and renamed into `layers` once it is complete and verified. An
-//! image record is written only after its layers are synced (one syncfs(2)), so referenced layers
+//! image record is written only after its layers are synced with syncfs(2), so referenced layers
 //! survive a power failure intact. Unreferenced layers may not: they are removed after a reboot,
 //! but kept after a process crash.
 
@@ -39,6 +39,7 @@ use super::digest::Digest;
 use super::error::ImageError;
 use super::inventory::{Layer, Record, Target};
 use super::parents::{self, LayerDirs};
+use super::writeback::Writeback;
 
 const FORMAT: u32 = 1;
 
@@ -351,11 +352,8 @@ impl Disk {
         Ok((root, others))
     }
 
-    /// Flushes the store's file system to disk.
-    pub(crate) fn sync(&self) -> Result<(), ImageError> {
-        File::open(&self.root)
-            .and_then(|root| nix::unistd::syncfs(root).map_err(Into::into))
-            .map_err(failed("sync", &self.root))
+    pub(crate) fn writeback(&self) -> Result<Arc<Writeback>, ImageError> {
+        Writeback::open(&self.root)
     }
 
     pub(crate) fn write_image(&self, record: &Record, config: &str) -> Result<(), ImageError> {

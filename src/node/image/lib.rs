@@ -51,6 +51,7 @@ pub mod tar;
 mod task_archive;
 mod unpack;
 mod upload;
+mod writeback;
 
 pub use built::BUILT_LABEL;
 pub use changes::Changes;

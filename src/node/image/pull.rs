@@ -30,6 +30,7 @@ use super::reference::{Name, Reference};
 use super::registry::{BlobReader, RegistryError, RemoteImage};
 use super::reserve::ReserveReached;
 use super::store::{Image, Inner, Lease, Request, Store, blocking};
+use super::writeback::Writeback;
 
 /// Capacity, in chunks, of the channel between a download and its unpacking thread.
 const CHUNK_CHANNEL_CAPACITY: usize = 32;
@@ -307,13 +308,15 @@ async fn install(
     let lease = inner.lease(id);
     let _pins = LayerPins::new(inner, &config.diff_ids);
     progress.emit(Event::Layers(config.diff_ids.len()));
-    futures::stream::iter(config.diff_ids.iter().copied().zip(plan.layers))
+    let writeback = inner.disk.writeback()?;
+    let progress = &writeback.counting(progress.clone());
+    let layers = futures::stream::iter(config.diff_ids.iter().copied().zip(plan.layers))
         .map(|(diff_id, source)| layer(inner, image, diff_id, source, progress))
         .buffer_unordered(MAX_CONCURRENT_LAYERS_PER_IMAGE)
-        .try_for_each(|()| std::future::ready(Ok(())))
-        .await?;
+        .try_for_each(|()| std::future::ready(Ok(())));
+    writeback.during(image, layers).await?;
     let record = Arc::new(record(inner, image, id, config, plan.loaded)?);
-    write_record(inner, image, &record, text).await?;
+    write_record(inner, image, &record, text, writeback).await?;
     {
         let now = inner.now_ms();
         let mut inventory = inner.inventory();
@@ -380,6 +383,7 @@ pub(crate) async fn write_record(
     image: &str,
     record: &Arc<Record>,
     config: String,
+    writeback: Arc<Writeback>,
 ) -> Result<(), ImageError> {
     // Pulls of two different names may resolve to this image concurrently.
     let _guard = inner.fetch_lock(format!("image {}", record.id)).await;
@@ -393,7 +397,7 @@ pub(crate) async fn write_record(
     let (inner, record) = (Arc::clone(inner), Arc::clone(record));
     blocking(image, move || {
         if inner.disk.write_parents(&record)? || must_sync {
-            inner.disk.sync()?;
+            writeback.sync()?;
         }
         inner.disk.write_image(&record, &config)
     })
