@@ -4,8 +4,11 @@
 //! blob → size, digest → gzip | zstd | uncompressed → limits, diff ID → entries → files
 //! ```
 //!
-//! Compression is detected from the magic bytes, because media types are unreliable. Each layer
-//! runs on one blocking thread and buffers only a few hundred kilobytes and the decoder's window.
+//! Compression is detected from the magic bytes, because media types are unreliable. The calling
+//! thread decompresses and hashes, and a second one writes the entries. Together they buffer about
+//! 2 MB and the decoder's window.
+
+mod pipe;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -199,18 +202,17 @@ pub(crate) fn unpack<R: Read>(
     let stated = expected.blob.map(|(_, length)| length);
     let blob = HashingReader::new(SizeLimitedReader { reader: blob, remaining: stated });
     let decoder = Decoder::new(blob).map_err(|error| classify_read_error(error, limit, stated))?;
-    let inflated = HashingReader::new(Inflated { decoder, limit, bytes: 0 });
-    let mut entries = Entries::new(BufReader::with_capacity(BUFFER_BYTES, inflated));
-    let written = write_all(&mut entries, Unpacker::new(root, discard), limit, stated);
-    let stream = entries.get_mut();
-    match written.and_then(|written| {
+    let mut inflated = HashingReader::new(Inflated { decoder, limit, bytes: 0 });
+    let write = |stream: pipe::Reader| -> Result<_, LayerError> {
+        let mut entries = Entries::new(stream);
+        let written = write_all(&mut entries, Unpacker::new(root, discard), limit, stated)?;
         // Bytes after the end of the archive count towards the digests.
-        io::copy(stream, &mut io::sink())
+        io::copy(entries.get_mut(), &mut io::sink())
             .map_err(|error| classify_read_error(error, limit, stated))?;
         Ok(written)
-    }) {
+    };
+    match pipe::run(&mut inflated, write).map_err(LayerError::Store)? {
         Ok((entries, implicit_dirs)) => {
-            let inflated = stream.get_ref();
             verify_blob(&inflated.get_ref().decoder, expected)?;
             if inflated.digest() != expected.diff_id {
                 return Err(LayerError::DiffId {
@@ -220,7 +222,7 @@ pub(crate) fn unpack<R: Read>(
             }
             Ok(Unpacked { size: inflated.bytes(), entries, implicit_dirs })
         }
-        Err(error) => Err(prefer_digest_mismatch(error, stream, expected)),
+        Err(error) => Err(prefer_digest_mismatch(error, &mut inflated.get_mut().decoder, expected)),
     }
 }
 
@@ -228,7 +230,7 @@ pub(crate) fn unpack<R: Read>(
 /// is the root cause.
 fn prefer_digest_mismatch<R: Read>(
     error: LayerError,
-    stream: &mut BufReader<HashingReader<Inflated<R>>>,
+    decoder: &mut Decoder<R>,
     expected: &Expected,
 ) -> LayerError {
     let is_stream_error = matches!(error, LayerError::Tar(_) | LayerError::Blob(_));
@@ -236,7 +238,6 @@ fn prefer_digest_mismatch<R: Read>(
         return error;
     }
     // The digest is known only if the rest of the blob can still be read.
-    let decoder = &mut stream.get_mut().get_mut().decoder;
     if io::copy(decoder.rest(), &mut io::sink()).is_err() {
         return error;
     }
