@@ -116,6 +116,8 @@ pub(crate) struct Unpacker {
     /// Replaced entries are moved here, and removed later with the rest of the temporary directory.
     discard: File,
     discarded: u64,
+    /// The parent of the previous entry, which the next one usually shares.
+    last_parent: Option<(PathBuf, OwnedFd)>,
     /// Directory mtimes. They are applied last, because creating an entry changes its parent's
     /// mtime.
     times: Vec<(PathBuf, (i64, u32))>,
@@ -143,7 +145,17 @@ impl Unpacker {
     pub(crate) fn new(root: File, discard: File) -> Self {
         let (times, buffer) = (Vec::new(), vec![0; 128 << 10]);
         let (implicit_dirs, reserve) = (BTreeSet::new(), DiskReserve::default());
-        Self { root, discard, discarded: 0, times, times_bytes: 0, implicit_dirs, reserve, buffer }
+        Self {
+            root,
+            discard,
+            discarded: 0,
+            last_parent: None,
+            times,
+            times_bytes: 0,
+            implicit_dirs,
+            reserve,
+            buffer,
+        }
     }
 
     fn defer_mtime(&mut self, path: PathBuf, mtime: (i64, u32)) {
@@ -171,7 +183,11 @@ impl Unpacker {
                 whiteout(&parent, name)
             }
             EntryPath::Entry { parent, name } => {
-                let fd = self.directory(&parent)?;
+                let fd = match self.last_parent.take() {
+                    Some((path, fd)) if path == parent => fd,
+                    Some(_) | None => self.directory(&parent)?,
+                };
+                let discarded = self.discarded;
                 match entry.kind {
                     Kind::File => self.file(&fd, name, entry, data),
                     Kind::Directory => {
@@ -184,7 +200,10 @@ impl Unpacker {
                     Kind::Symlink | Kind::Char { .. } | Kind::Block { .. } | Kind::Fifo => {
                         self.node(&fd, name, entry)
                     }
-                }
+                }?;
+                // A replaced entry may have been a part of the parent's path.
+                self.last_parent = (self.discarded == discarded).then_some((parent, fd));
+                Ok(())
             }
         }
     }

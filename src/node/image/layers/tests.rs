@@ -527,3 +527,14 @@ fn non_utf8_names_are_unpacked() {
     fixture.layer(archive).unwrap();
     assert!(fixture.root().join(std::ffi::OsStr::from_bytes(b"caf\xe9")).exists());
 }
+
+#[test]
+fn parent_is_resolved_again_after_its_symlink_is_replaced() {
+    if !stead_testkit::require_root() {
+        return;
+    }
+    let fixture = Fixture::new();
+    let archive = Archive::default().dir("new").symlink("link", ".").file("link/a", "");
+    fixture.layer(archive.symlink("link/link", "new").file("link/b", "")).unwrap();
+    assert!(fixture.stat("a").is_file() && fixture.stat("new/b").is_file());
+}
