@@ -17,8 +17,8 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, renameat};
 use nix::sys::stat::{
-    FileStat, Mode, SFlag, UtimensatFlags, fchmod, fstatat, futimens, makedev, mkdirat, mknodat,
-    utimensat,
+    FileStat, Mode, SFlag, UtimensatFlags, fchmod, fstat, fstatat, futimens, makedev, mkdirat,
+    mknodat, utimensat,
 };
 use nix::sys::time::TimeSpec;
 use nix::unistd::{fchown, fchownat, linkat, symlinkat};
@@ -282,9 +282,10 @@ impl Unpacker {
     ) -> Result<()> {
         let flags =
             OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-        let fd = self.replacing(parent, name, || {
-            openat(parent, name, flags, Mode::from_bits_truncate(0o600))
-        })?;
+        // This is the final mode of most files. Set-ID bits and write access for others must wait
+        // for the content and the owner.
+        let mode = Mode::from_bits_truncate(entry.mode & 0o755);
+        let fd = self.replacing(parent, name, || openat(parent, name, flags, mode))?;
         let mut file = File::from(fd);
         let charge = |bytes: &[u8]| self.reserve.charge(&self.root, bytes.len() as u64);
         match &entry.map {
@@ -473,10 +474,14 @@ fn copy(
 /// capabilities.
 fn set_attributes(file: &File, entry: &Entry) -> Result<()> {
     let Ownership { uid, gid, mode } = Ownership::of(entry);
-    fchown(file, Some(uid), Some(gid))
-        .and_then(|()| fchmod(file, mode))
-        .map_err(at)
-        .map_err(EntryError::Attributes)?;
+    // Reading an inode is much cheaper than changing it.
+    let wanted = (uid.as_raw(), gid.as_raw(), mode.bits());
+    if !fstat(file).is_ok_and(|it| (it.st_uid, it.st_gid, it.st_mode & 0o7777) == wanted) {
+        fchown(file, Some(uid), Some(gid))
+            .and_then(|()| fchmod(file, mode))
+            .map_err(at)
+            .map_err(EntryError::Attributes)?;
+    }
     for (name, value) in entry.xattrs.iter().filter(|(name, value)| is_allowed_xattr(name, value)) {
         match file.set_xattr(OsStr::from_bytes(name), value) {
             Ok(()) => {}
