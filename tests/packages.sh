@@ -25,7 +25,7 @@ for what in "$@"; do
     vm) wanted+=(mmdebstrap qemu-system-x86 e2fsprogs cpio kmod zstd) ;;
     vm-arm64) wanted+=(qemu-system-arm) ;;
     bench) wanted+=(busybox-static skopeo docker.io podman etcd-server curl containernetworking-plugins crun iptables iproute2 procps util-linux
-      nginx-light nghttp2-client wrk wireguard-go wireguard-tools iperf3 rsync) ;;
+      haproxy nginx-light nghttp2-client wrk wireguard-go wireguard-tools iperf3 rsync) ;;
     *) echo "packages.sh: unknown purpose $what" >&2; exit 2 ;;
   esac
   # Debian's runc conflicts with Docker's containerd.io.

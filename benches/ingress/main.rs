@@ -1,5 +1,5 @@
-//! Compares the built-in ingress with Caddy, Traefik and nginx: requests per second, p99 latency,
-//! CPU time and memory, over HTTP and TLS.
+//! Compares the built-in ingress with Caddy, Traefik, nginx and `haproxy`: requests per second,
+//! p99 latency, CPU time and memory, over HTTP and TLS.
 //!
 //! Run as root: `cargo bench --bench ingress [-- <directory> [<seconds> [<rounds>]]]`.
 //!
@@ -43,8 +43,8 @@ use table::{check_budget, head, row, show};
 use times::{quantile, ratio};
 
 /// Targets: the least throughput, relative to each peer.
-const MIN_THROUGHPUT: [(&str, f64); 3] = [("Caddy", 1.5), ("Traefik", 1.5), ("nginx", 0.8)];
-/// Target: the least throughput with TLS, relative to nginx.
+const MIN_THROUGHPUT: [(&str, f64); 3] = [("Caddy", 1.5), ("Traefik", 1.5), ("nginx", 1.0)];
+/// Target: the least throughput with TLS, relative to both nginx and `haproxy`.
 const MIN_TLS_THROUGHPUT: f64 = 1.2;
 /// Target: the most resident memory, relative to Caddy.
 const MAX_MEMORY: f64 = 0.25;
@@ -66,7 +66,7 @@ fn main() {
     let mut all = vec![Proxy::stead(&path)];
     all.extend(caddy.map(|program| Proxy::caddy(&program, &path)));
     all.extend(traefik.map(|program| Proxy::traefik(&program, &path)));
-    all.push(Proxy::nginx(&path));
+    all.extend([Proxy::nginx(&path), Proxy::haproxy(&path)]);
     let idle: Vec<f64> = all.iter().map(|proxy| proxy.memory("Rss:")).collect();
 
     table::load("before");
@@ -116,12 +116,12 @@ fn print_speed(protocol: Protocol, all: &[Proxy], samples: &[Vec<Sample>]) {
     for (proxy, samples) in all.iter().zip(samples) {
         let median = |of| show(quantile(&column(samples, of), 0.5));
         let target = MIN_THROUGHPUT.iter().find(|(name, _)| *name == proxy.name);
-        let relative = target.and_then(|_| ratio(&own, &column(samples, |sample| sample.rate)));
-        let is_nginx_tls = proxy.name == "nginx" && !matches!(protocol, Protocol::Http1);
-        let target =
-            target.map(|(_, limit)| if is_nginx_tls { MIN_TLS_THROUGHPUT } else { *limit });
-        let p99 =
-            target.and_then(|_| ratio(&own_p99, &column(samples, |sample| sample.p99_millis)));
+        let has_tls_target =
+            matches!(proxy.name, "nginx" | "HAProxy") && !matches!(protocol, Protocol::Http1);
+        let target = if has_tls_target { Some(MIN_TLS_THROUGHPUT) } else { target.map(|it| it.1) };
+        let is_peer = proxy.name != all[0].name;
+        let relative = ratio(&own, &column(samples, |sample| sample.rate)).filter(|_| is_peer);
+        let p99 = ratio(&own_p99, &column(samples, |sample| sample.p99_millis)).filter(|_| is_peer);
         row(&[
             protocol.name().to_owned(),
             proxy.name.to_owned(),
@@ -131,7 +131,7 @@ fn print_speed(protocol: Protocol, all: &[Proxy], samples: &[Vec<Sample>]) {
             show(relative),
             target.map(|limit| check_budget('≥', limit, relative)).unwrap_or_default(),
             show(p99),
-            if is_nginx_tls { check_budget('≤', 1.0, p99) } else { String::new() },
+            if has_tls_target { check_budget('≤', 1.0, p99) } else { String::new() },
         ]);
     }
 }

@@ -130,6 +130,29 @@ impl Proxy {
         Self { name: "nginx", http: 8380, https: 8343, owner: Owner::Peer(server) }.ready()
     }
 
+    pub(crate) fn haproxy(dir: &Path) -> Self {
+        let config = format!(
+            "global
+              maxconn 400
+            listen app
+              mode http
+              bind :8480
+              bind :8443 ssl crt cert.pem ssl-min-ver TLSv1.3 alpn h2,http/1.1
+              timeout connect 5s
+              timeout client 1m
+              timeout server 1m
+              option forwardfor
+              http-request set-header X-Forwarded-Host %[req.hdr(host)]
+              http-request set-header X-Forwarded-Proto %[ssl_fc,iif(https,http)]
+              http-reuse always
+              server app 127.0.0.1:{BACKEND_PORT}\n"
+        );
+        std::fs::write(dir.join("haproxy.cfg"), config).unwrap();
+        std::fs::copy(dir.join("key.pem"), dir.join("cert.pem.key")).unwrap();
+        let server = Server::start(command("haproxy").args(["-db", "-f", "haproxy.cfg"]), dir);
+        Self { name: "HAProxy", http: 8480, https: 8443, owner: Owner::Peer(server) }.ready()
+    }
+
     /// Waits until both ports return the backend's response.
     fn ready(self) -> Self {
         for (scheme, port) in [("http", self.http), ("https", self.https)] {
