@@ -24,7 +24,7 @@ for what in "$@"; do
     release) wanted+=(binutils git pngquant python3 xz-utils) ;;
     vm) wanted+=(mmdebstrap qemu-system-x86 e2fsprogs cpio kmod zstd) ;;
     vm-arm64) wanted+=(qemu-system-arm) ;;
-    bench) wanted+=(busybox-static skopeo docker.io podman etcd-server curl containernetworking-plugins crun iptables iproute2 procps util-linux
+    bench) wanted+=(busybox-static skopeo docker.io docker-registry podman etcd-server curl containernetworking-plugins crun iptables iproute2 procps util-linux
       haproxy nginx-light nghttp2-client wrk wireguard-go wireguard-tools iperf3 rsync) ;;
     *) echo "packages.sh: unknown purpose $what" >&2; exit 2 ;;
   esac

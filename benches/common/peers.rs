@@ -20,7 +20,7 @@ pub(crate) enum Kind {
     Podman,
 }
 
-/// A running Docker or Podman with the image loaded.
+/// A running Docker or Podman.
 pub(crate) struct Peer {
     pub(crate) kind: Kind,
     dir: PathBuf,
@@ -35,7 +35,7 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// Starts the runtime. If a required program is missing, prints its name and returns `None`.
-    pub(crate) fn start(kind: Kind, parent: &Path, image: &Image) -> Option<Self> {
+    pub(crate) fn start_empty(kind: Kind, parent: &Path) -> Option<Self> {
         let name = kind.name();
         let needs: &[&str] = match kind {
             Kind::Docker => &["dockerd", "docker", "containerd"],
@@ -59,6 +59,12 @@ impl Peer {
             assert!(exit_status.is_none(), "{name} exited:\n{}", peer.log());
             peer.command(&["version"]).output().is_ok_and(|out| out.status.success()).then_some(())
         });
+        Some(peer)
+    }
+
+    /// Like [`Self::start_empty`], and loads `image`.
+    pub(crate) fn start(kind: Kind, parent: &Path, image: &Image) -> Option<Self> {
+        let peer = Self::start_empty(kind, parent)?;
         peer.ok(&["load", "--quiet", "--input", &image.archive.to_string_lossy()]);
         Some(peer)
     }
