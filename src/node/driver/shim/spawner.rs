@@ -127,6 +127,8 @@ struct Request {
 pub(super) fn serve() -> io::Result<Option<Vec<OsString>>> {
     detach()?;
     set_title(c"stead-spawner", &[b"__shim", VERB.as_bytes()])?;
+    // The shims inherit the cached layout, or else report the error themselves.
+    drop(crate::cgroup::Layout::detect());
     while let Some(Request { args, mut result, log }) = receive()? {
         match fork_sibling() {
             Ok(0) => {
