@@ -64,6 +64,23 @@ async fn rslave_volume_receives_later_host_mounts() {
     fixture.assert_nothing_is_left();
 }
 
+#[tokio::test]
+async fn shim_keeps_no_copy_of_the_hosts_mount_table() {
+    if !may_run() || stead_sys::user_namespace::is_active() {
+        return;
+    }
+    let fixture = Fixture::new("m-small");
+    let task = fixture.start("docker", shell("exec sleep 1000"), context(&fixture)).await;
+    let pid = task.process().unwrap().pid;
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let shim = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap().trim();
+    let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/mnt")).unwrap();
+    assert_eq!(namespace(shim), namespace("thread-self"));
+    assert_eq!(exec_output(&task, "echo here", false).await, "here\n");
+    within(task.destroy()).await.unwrap();
+    fixture.assert_nothing_is_left();
+}
+
 async fn exec_output(task: &TaskHandle, script: &str, tty: bool) -> String {
     let mut exec_request = request(&["sh", "-c", script]);
     exec_request.tty = tty;

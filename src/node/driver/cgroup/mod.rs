@@ -103,7 +103,7 @@ impl Layout {
         }
     }
 
-    fn mounts(&self) -> Vec<&Path> {
+    pub(crate) fn mounts(&self) -> Vec<&Path> {
         match self {
             Self::V1(mounts) => mounts.iter().map(|(_, mount)| mount.as_path()).collect(),
             Self::V2(mount) => vec![mount],

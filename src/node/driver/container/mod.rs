@@ -9,6 +9,7 @@
 //! rootfs.rs              private mount namespace, root, bind mounts  (shim)
 //! userns/                idmapped mounts, the job's user namespace   (shim)
 //! spec/                  plan, context, user → OCI spec              (shim, pure)
+//! small_root.rs          drops the host's other mounts               (shim)
 //! runtime.rs             libcontainer: create, start, exec           (shim)
 //! executor.rs            working directory, seccomp, exec            (container)
 //! ```
@@ -69,6 +70,7 @@ pub(crate) mod seccomp_profile;
 mod security_opt;
 pub(crate) mod setup;
 mod shared_mounts;
+pub(crate) mod small_root;
 mod spec;
 mod stdio;
 pub(crate) mod task_root;

@@ -21,11 +21,14 @@ use stead_sys::fs::listen_in;
 
 use super::exec_options::Overrides;
 use super::executor::{self, ContainerExecutor, Role};
+use super::mount_mirror::MountMirror;
 use super::plan::{ContainerFlag, ContainerPlan};
 use super::setup::Bundle;
+use super::small_root::HostNamespace;
 use super::userns::{self, Namespace};
+use crate::cgroup::Layout;
 use crate::error::{error_chain, failed_to};
-use crate::shim::state_files::{MEMORY_DIR, SECCOMP_FILTER_FILE, write_private};
+use crate::shim::state_files::{MEMORY_DIR, SECCOMP_FILTER_FILE, StateDir, write_private};
 use crate::shim::wire::TerminalSize;
 
 /// Text that libcontainer puts before an executor error, and after it when its cleanup fails
@@ -91,10 +94,28 @@ pub(super) fn write_config(dir: &Path, mut spec: Spec) -> io::Result<()> {
     write_private(&dir.join(MEMORY_DIR).join("config.json"), &serde_json::to_vec(&spec)?)
 }
 
+fn read_config(dir: &Path) -> io::Result<Spec> {
+    Ok(serde_json::from_slice(&fs::read(dir.join(MEMORY_DIR).join("config.json"))?)?)
+}
+
+/// Returns the paths that libcontainer opens to start the container of `dir`.
+fn bundle_paths(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let (spec, memory) = (read_config(dir)?, dir.join(MEMORY_DIR));
+    let binds = spec.mounts().iter().flatten().filter(|it| it.typ().as_deref() == Some("bind"));
+    let namespaces = spec.linux().iter().flat_map(|linux| linux.namespaces().iter().flatten());
+    let mut paths = vec![dir.to_owned(), fs::read_link(&memory).unwrap_or(memory)];
+    paths.extend(binds.filter_map(|bind| bind.source().clone()));
+    paths.extend(namespaces.filter_map(|namespace| namespace.path().clone()));
+    paths.extend(Layout::detect()?.mounts().into_iter().map(Path::to_owned));
+    Ok(paths)
+}
+
 /// Reads the settings of the container's main process from its `config.json`.
 fn read_main_process(dir: &Path) -> io::Result<Process> {
-    let spec: Spec = serde_json::from_slice(&fs::read(dir.join(MEMORY_DIR).join("config.json"))?)?;
-    spec.process().clone().ok_or_else(|| io::Error::other("config.json has no process"))
+    read_config(dir)?
+        .process()
+        .clone()
+        .ok_or_else(|| io::Error::other("config.json has no process"))
 }
 
 fn builder(
@@ -164,8 +185,25 @@ fn create_root(dir: &Path) -> io::Result<PathBuf> {
     fs::create_dir(&root).map(|()| root)
 }
 
-/// Creates and starts the container.
-pub(crate) fn start(bundle: Bundle, plan: &ContainerPlan, stdio: Stdio) -> Result<Started, String> {
+/// Creates and starts the container. The caller may be back in `host` afterwards.
+pub(crate) fn start(
+    bundle: Bundle,
+    plan: &ContainerPlan,
+    stdio: Stdio,
+    host: Option<HostNamespace>,
+) -> Result<Started, String> {
+    // Other shims find a tmpfs volume in this one's namespace, and a mirror has recorded its table.
+    let mut volumes = plan.named_volumes.iter().filter_map(|volume| volume.mount.as_ref());
+    let must_stay = volumes.any(|mount| !mount.reaches_host())
+        || MountMirror::open(&StateDir::new(&bundle.dir)).is_some();
+    let Some(host) = host.filter(|_| !must_stay) else { return create(bundle, plan, stdio) };
+    let paths = bundle_paths(&bundle.dir).map_err(failed_to("read config.json"))?;
+    let root = bundle.dir.join("binds/small-root");
+    host.run_reduced(&root, paths, || create(bundle, plan, stdio))
+        .map_err(failed_to("change the shim's mount namespace"))?
+}
+
+fn create(bundle: Bundle, plan: &ContainerPlan, stdio: Stdio) -> Result<Started, String> {
     let dir = bundle.dir.as_path();
     let user_namespace = bundle.user_namespace.map(Rc::new);
     let executor = ContainerExecutor {

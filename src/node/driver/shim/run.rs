@@ -20,6 +20,7 @@ use crate::cgroup::{Cgroup, scope};
 use crate::container::plan::{ContainerFlag, ContainerPlan};
 use crate::container::runtime::{self, Stdio};
 use crate::container::setup;
+use crate::container::small_root::HostNamespace;
 use crate::context::TaskContext;
 use crate::error::failed_to;
 use crate::process::{Process, ProcessId, become_subreaper, boot_id};
@@ -126,6 +127,7 @@ fn start_container(
     cgroup: &Cgroup,
     streams: &mut Streams,
 ) -> Result<i32, String> {
+    let host = HostNamespace::open().map_err(failed_to("open the host's mount namespace"))?;
     let bundle = setup::prepare(plan, context, cgroup)?;
     let output = streams.take_output()?;
     let stdio = if plan.has(ContainerFlag::Tty) {
@@ -137,7 +139,7 @@ fn start_container(
         Stdio::Files { stdin, stdout: output.stdout, stderr: output.stderr }
     };
     fence::check(&context.alloc_id)?;
-    let started = runtime::start(bundle, plan, stdio)?;
+    let started = runtime::start(bundle, plan, stdio, host)?;
     if let Some(terminal) = started.terminal {
         streams.read_terminal(terminal);
     }

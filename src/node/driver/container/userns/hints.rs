@@ -14,7 +14,7 @@ use stead_sys::fs::open_in_root;
 use stead_sys::mount_table::fd_path;
 
 use super::obstacles::too_high;
-use crate::container::rootfs;
+use crate::container::small_root;
 use crate::shim::state_files::StateDir;
 use crate::user_namespace::STATUS_FILE;
 
@@ -71,7 +71,7 @@ pub(crate) fn after_failure(state: &StateDir, output: &[u8]) -> Option<String> {
 
 /// Searches the staged mounts, breadth first, for a file whose owner the namespace lacks.
 fn missing_owner(state: &Path, first_id: u32) -> Option<(String, u32)> {
-    let stage = rootfs::open_dir(&state.join("binds")).ok()?;
+    let stage = small_root::open_staged(&state.join("binds")).ok()?;
     let open = |dir: &PathBuf| open_in_root(&stage, dir, OFlag::O_PATH, Mode::empty());
     let names = (0..u16::MAX).map(|number| PathBuf::from(number.to_string()));
     let mut dirs: VecDeque<_> = names.take_while(|name| open(name).is_ok()).collect();
