@@ -40,13 +40,13 @@ pub(crate) struct NewNetns {
 /// Creates a namespace at `path` with its loopback up. It belongs to the user namespace `owner`, or
 /// else to the agent's. Cleans up on failure.
 pub(crate) fn create(path: &Path, owner: Option<&File>) -> io::Result<NewNetns> {
-    let owned = owner.map(stead_sys::new_namespace::network).transpose()?;
-    if let Some(parent) = path.parent() {
-        std::fs::create_dir_all(parent)?;
-    }
-    File::create_new(path)?;
-    let target = path.to_owned();
-    let configure = move || -> io::Result<NewNetns> {
+    persist(prepare(owner)?, path)
+}
+
+/// Like [`create`], without a name. The kernel destroys the namespace when the result is dropped or
+/// the agent dies.
+pub(crate) fn prepare(owner: Option<&File>) -> io::Result<NewNetns> {
+    let configure = || -> io::Result<NewNetns> {
         // As in Docker, `ping` needs no raw socket.
         let groups = stead_sys::user_namespace::ping_group_range();
         let ping = ("net/ipv4/ping_group_range", groups.as_str());
@@ -56,18 +56,24 @@ pub(crate) fn create(path: &Path, owner: Option<&File>) -> io::Result<NewNetns> 
         }
         let mut links = RouteSocket::open()?;
         links.up(super::link::LOOPBACK)?;
-        let current = Path::new("/proc/thread-self/ns/net");
-        mount(Some(current), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
-        Ok(NewNetns { namespace: File::open(current)?, links })
+        Ok(NewNetns { namespace: File::open("/proc/thread-self/ns/net")?, links })
     };
-    let created = match owned {
-        Some(namespace) => inside(namespace, configure),
+    match owner {
+        Some(owner) => inside(stead_sys::new_namespace::network(owner)?, configure),
         None => in_new_namespace(configure),
-    };
-    if created.is_err() {
-        delete(path).unwrap_or_default();
     }
-    created
+}
+
+/// Mounts a prepared namespace on the new file `path`. Cleans up on failure.
+pub(crate) fn persist(prepared: NewNetns, path: &Path) -> io::Result<NewNetns> {
+    if let Some(parent) = path.parent() {
+        std::fs::create_dir_all(parent)?;
+    }
+    File::create_new(path)?;
+    let (source, none) = (stead_sys::mount_table::fd_path(&prepared.namespace), None::<&str>);
+    mount(Some(&source), path, none, MsFlags::MS_BIND, none)
+        .inspect_err(|_| delete(path).unwrap_or_default())?;
+    Ok(prepared)
 }
 
 /// Opens an existing namespace to give it a new link.
@@ -144,4 +150,25 @@ fn in_fresh_thread<T: Send + 'static>(
 /// Returns the path of the named namespace.
 pub(crate) fn path(directory: &Path, name: &str) -> PathBuf {
     directory.join(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_prepared_namespace_gets_its_name_later() {
+        if !nix::unistd::geteuid().is_root() {
+            return;
+        }
+        let (dir, prepared) = (tempfile::tempdir().unwrap(), prepare(None).unwrap());
+        let (file, inode) = (dir.path().join("a"), prepared.namespace.metadata().unwrap().ino());
+        drop(persist(prepared, &file).unwrap());
+        let mut named = reopen(&file).unwrap();
+        delete(&file).unwrap();
+        assert_eq!(named.namespace.metadata().unwrap().ino(), inode);
+        assert!(named.links.find("lo").unwrap().unwrap().is_up);
+    }
 }

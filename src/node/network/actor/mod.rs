@@ -153,6 +153,9 @@ pub(crate) struct Actor {
     /// `reserve_retry_at`.
     unreserved: Vec<NetworkPlan>,
     reserve_retry_at: Option<Instant>,
+    /// An unnamed namespace for the next allocation. It is replaced at `spare_due`.
+    spare: Option<netns::NewNetns>,
+    spare_due: Option<Instant>,
     /// The forwarding probe in progress.
     probe: Option<Probe>,
     changed_ports: ChangedPorts,
@@ -213,6 +216,8 @@ impl Actor {
             lingering: Vec::new(),
             unreserved: Vec::new(),
             reserve_retry_at: None,
+            spare: None,
+            spare_due: None,
             probe: None,
             changed_ports: ChangedPorts::default(),
             probed_at: None,
@@ -251,6 +256,7 @@ impl Actor {
             self.remove_lingering(now);
             self.poll_repair(now);
             self.retry_reservations(now);
+            self.prepare_spare(now);
             self.poll_probe(now);
             self.poll_listeners(now);
             self.sync_docker_bridge();
@@ -280,6 +286,7 @@ impl Actor {
         let probe = self.probe.as_ref().map(Probe::due);
         link.into_iter()
             .chain(probe)
+            .chain(self.spare_due)
             .chain(self.repair.due())
             .chain(self.reserve_retry_at)
             .chain(self.ipv4_only.due())

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::os::fd::AsFd as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use stead_sys::clock;
 use stead_sys::tasks::TaskSet;
 
 use super::{Actor, Alloc, INTERFACE, log};
@@ -19,6 +20,8 @@ const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum number of times a new link's operational state is polled.
 const MAX_LINK_POLLS: usize = 1000;
 const LINK_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// Time from a setup until the next namespace is prepared, so that this does not delay the task.
+const SPARE_DELAY: Duration = Duration::from_millis(100);
 
 impl Actor {
     pub(super) fn set_up(
@@ -144,18 +147,28 @@ impl Actor {
         })
     }
 
-    pub(super) fn create_namespace(&self, name: &str) -> Result<netns::NewNetns, NetworkError> {
+    pub(super) fn create_namespace(&mut self, name: &str) -> Result<netns::NewNetns, NetworkError> {
         let path = self.netns_path(name);
         let failed =
             |source| NetworkError::Namespace { name: name.to_owned(), action: "create", source };
         let owner = netns::open(&self.config.user_namespace_dir().join(name)).ok();
         let create = || netns::create(&path, owner.as_ref());
-        match create() {
+        self.spare_due = Some(clock::monotonic() + SPARE_DELAY);
+        let spare = self.spare.take_if(|_| owner.is_none());
+        match spare.map_or_else(create, |spare| netns::persist(spare, &path)) {
             // Left by an agent that stopped before persisting the plan. No task runs in it.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 netns::delete(&path).and_then(|()| create()).map_err(failed)
             }
             created => created.map_err(failed),
+        }
+    }
+
+    /// Prepares the namespace of the next allocation, if that is due.
+    pub(super) fn prepare_spare(&mut self, now: Instant) {
+        if self.spare_due.take_if(|due| *due <= now).is_some() && self.spare.is_none() {
+            // After a failure, the next setup tries again and reports the error.
+            self.spare = netns::prepare(None).ok();
         }
     }
 

@@ -108,6 +108,7 @@ impl Actor {
         if users > 0 {
             return Err(NetworkError::InUse(users));
         }
+        (self.spare, self.spare_due) = (None, None);
         if !self.may_clean() {
             // The bridge and table are not owned by this agent.
             return self.remove_filter();
