@@ -1,5 +1,6 @@
 //! Fuzzes job decoding and filter parsing. A decoded job must survive a JSON round trip, and an
-//! admitted job must have an empty diff against itself.
+//! admitted job must have an empty diff against itself. The shared JSON reader must agree with
+//! `serde_json`.
 
 use serde_json::{Value, json};
 use stead_api::admission::{AdmissionContext, admit};
@@ -24,6 +25,8 @@ pub(crate) fn run(body: &[u8]) {
     if let Ok(text) = std::str::from_utf8(body) {
         filter(text);
     }
+    let expected = serde_json::from_slice::<Value>(body).ok();
+    assert_eq!(stead_sys::json::from_slice::<Value>(body).ok(), expected);
     let Ok(value) = decode::from_slice::<Value>(body) else { return };
     // Jobs are sent both bare and as the `Job` field of a registration.
     let value = value.get("Job").cloned().unwrap_or(value);
