@@ -1,4 +1,4 @@
-//! Returns the heap's free memory to the kernel after a burst of work.
+//! Returns the heap's free memory to the kernel after a burst of work, and unmaps the code that ran.
 //!
 //! glibc keeps free pages while a later block is in use, so without this an agent stays as large as
 //! at its busiest. The runtime's workers report their activity; an idle process has no timer.
@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::tasks::{CancellationToken, TaskSet};
-use crate::{allocator, daemon};
+use crate::{allocator, daemon, executable};
 
 /// Bytes that a worker allocates between two reports.
 const REPORT_BYTES: u64 = 1 << 20;
@@ -36,8 +36,13 @@ pub(crate) fn report_activity() {
 pub fn spawn_trimmer(tasks: &TaskSet) {
     let stop = tasks.stop_token();
     tasks.spawn("heap trimmer", async move {
-        after_bursts(&ACTIVITY, &stop, daemon::release_free_memory).await;
+        after_bursts(&ACTIVITY, &stop, release_memory).await;
     });
+}
+
+fn release_memory() {
+    daemon::release_free_memory();
+    executable::unmap_pages();
 }
 
 async fn after_bursts(activity: &Notify, stop: &CancellationToken, release: impl Fn()) {

@@ -10,6 +10,7 @@
 //! - `daemon`: processes that outlive the agent, and their control sockets.
 //! - `error`: error classes and cause chain formatting.
 //! - `escape`: users' text in generated files, headers and commands.
+//! - `executable`: unmapping of the binary's pages.
 //! - `file_system`: the identity of the file system that holds a path.
 //! - `fs`: atomic writes, and opening untrusted paths.
 //! - `heap`: release of free memory after a burst of work.
@@ -49,6 +50,7 @@ pub mod crash;
 pub mod daemon;
 pub mod error;
 pub mod escape;
+pub mod executable;
 pub mod file_system;
 pub mod fs;
 pub mod heap;

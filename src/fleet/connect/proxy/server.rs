@@ -61,6 +61,7 @@ impl Shared {
             self.ended.notified().await;
             sleep(RELEASE_DELAY).await;
             daemon::release_free_memory();
+            stead_sys::executable::unmap_pages();
         }
     }
 }
