@@ -64,6 +64,7 @@ fn watch(
     let mut mirror = MountMirror::open(&supervised.state_dir);
     let mut fence = Fallback::open(&supervised.state_dir);
     let mut mounts_changed = true;
+    stead_sys::executable::unmap_pages();
     loop {
         if std::mem::take(&mut mounts_changed)
             && let (Some(mirror), Some(process)) = (&mut mirror, &supervised.process)
