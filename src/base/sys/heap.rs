@@ -40,6 +40,11 @@ pub fn spawn_trimmer(tasks: &TaskSet) {
     });
 }
 
+/// Like [`spawn_trimmer`], for a process that reports its own `activity`. Never returns.
+pub async fn trim_after(activity: &Notify) {
+    after_bursts(activity, &CancellationToken::new(), release_memory).await;
+}
+
 fn release_memory() {
     daemon::release_free_memory();
     executable::unmap_pages();

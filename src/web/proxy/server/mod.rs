@@ -65,6 +65,8 @@ struct Server {
     stage: watch::Sender<Stage>,
     /// Number of agents that wait for the exit.
     watchers: watch::Sender<usize>,
+    /// Signalled after each new table.
+    applied: Notify,
     stop: Notify,
 }
 
@@ -108,6 +110,7 @@ pub(crate) async fn run(options: Options, terminated: impl Future) -> io::Result
         state: Mutex::new(state),
         stage: watch::Sender::new(Stage::Started),
         watchers: watch::Sender::new(0),
+        applied: Notify::new(),
         stop: Notify::new(),
     });
     tokio::select! {
@@ -115,6 +118,7 @@ pub(crate) async fn run(options: Options, terminated: impl Future) -> io::Result
         () = server.drained() => {}
         () = server.deleted(&options.socket_file) => {}
         () = server.stop.notified() => {}
+        () = stead_sys::heap::trim_after(&server.applied) => {}
         _ = terminated => {}
     }
     drop(control);
@@ -169,6 +173,7 @@ impl Server {
                 let sockets = Sockets { tcp, udp: udp.into_iter().zip(fds).collect() };
                 let applied = self.apply(&mut state, table.get(), sockets).await;
                 reply.error = applied.err().map(|error| error.to_string());
+                self.applied.notify_one();
             }
             Request::Adopt => {
                 let listeners = state.listeners.iter().map(|(listener, _)| listener);
