@@ -10,6 +10,10 @@ use std::path::{Component, Path, PathBuf};
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::sys::stat::{Mode, SFlag, fstat, mkdirat};
 
+/// The page cache keeps a file in folios as large as its writes, up to 2 MB, and a page fault maps a
+/// whole folio. Larger writes would keep most of a newly installed binary resident.
+const WRITE_BYTES: usize = 64 << 10;
+
 /// Numeric user and group IDs.
 pub type Owner = (u32, u32);
 
@@ -71,7 +75,7 @@ pub fn remove_with_temporaries(path: &Path) -> io::Result<()> {
 fn write_synced(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut file =
         OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path)?;
-    file.write_all(bytes)?;
+    bytes.chunks(WRITE_BYTES).try_for_each(|chunk| file.write_all(chunk))?;
     file.sync_data()
 }
 
