@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
-# Builds a binary for distribution and prints its path: build.sh [--arm64] [--static] [--profile NAME] [--layout FILE]
+# Builds a binary for distribution and prints its path: build.sh [--arm64] [--static] [--profile NAME]
 #
 #   --arm64     cross-compiles for arm64; needs Debian and rustup, and root if packages are missing
 #   --static    links glibc and OpenSSL statically, so that the binary runs on any distribution
 #   --profile   Cargo profile; the default is release
-#   --layout    file of linker options that benches/layout/run.sh wrote for this build
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}
@@ -15,8 +14,7 @@ while [ $# -gt 0 ]; do
     --arm64) architecture=aarch64 ;;
     --static) linkage=-static rustc_flags+=(-C target-feature=+crt-static) ;;
     --profile) profile=${2:?--profile needs a name} && shift ;;
-    --layout) rustc_flags+=(-C "link-arg=@${2:?--layout needs a file}") && shift ;;
-    *) echo "build.sh: unknown option $1; expected --arm64, --static, --profile NAME or --layout FILE" >&2 && exit 2 ;;
+    *) echo "build.sh: unknown option $1; expected --arm64, --static or --profile NAME" >&2 && exit 2 ;;
   esac
   shift
 done

@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 240
     container:
       image: rust:1.95-bookworm
-      # The layout and the screenshots run containers, whose data cannot be on the job's own overlayfs.
+      # The screenshots run containers, whose data cannot be on the job's own overlayfs.
       options: --privileged --init --cgroupns=host --volume /tmp --volume /var/tmp
     steps:
       - uses: actions/checkout@v5

@@ -13,20 +13,10 @@ fn main() -> io::Result<()> {
         // Shrinks the relocation table, which every process reads at its start, by over 1 MB.
         println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
     }
-    if env::var("PROFILE").is_ok_and(|profile| profile == "release") && uses_default_linker() {
-        // A linker script that groups the functions which the agent, the shims and the proxy run.
-        // The kernel maps code in blocks of 64 kB or more, so scattered functions keep most of the
-        // binary resident. An outdated script only costs memory.
-        let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
-        println!(
-            "cargo:rustc-link-arg-bins=-T{}",
-            root.join("src/root/hot-functions.txt").display()
-        );
-    }
     prefer_static_libseccomp()
 }
 
-/// Whether the linker is LLD or GNU ld. Others, such as mold, lack the `INSERT` command.
+/// Whether the linker is LLD or GNU ld. Others, such as gold, cannot pack relocations.
 fn uses_default_linker() -> bool {
     let flags = env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default();
     let is_gcc = env::var("RUSTC_LINKER").ok().is_none_or(|linker| linker.ends_with("gcc"));

@@ -11,10 +11,6 @@ use stead_client::{halt, interim_dns};
 use stead_network::interim_rules;
 use stead_network::isolation::keeper;
 
-// Relinks the binary when its linker script changes. Tracking the file in `build.rs` would also
-// recompile the library.
-const _: &[u8] = include_bytes!("hot-functions.txt");
-
 #[global_allocator]
 static ALLOCATOR: stead_sys::allocator::Counting = stead_sys::allocator::Counting;
 

@@ -6,7 +6,7 @@
 #   --unsigned         replaces --key, and leaves the last step, repository.sh, to a host that has the key
 #   --out DIRECTORY    new directory for the release; the default is target/site
 #   --tag TAG          fails unless TAG is v and the version in Cargo.toml
-#   --skip STEP        omits arm64, layout (src/root/hot-functions.txt), screenshots or sources; can be repeated.
+#   --skip STEP        omits arm64, screenshots or sources; can be repeated.
 #                      A release without the sources is for your own hosts only.
 #
 # docs/internals/releasing.md describes the steps, each of which also runs alone.
@@ -22,7 +22,7 @@ while [ $# -gt 0 ]; do
     --out) out=$2 ;;
     --tag) tag=$2 ;;
     --skip)
-      [[ $2 =~ ^(arm64|layout|screenshots|sources)$ ]] || fail "invalid step ${2@Q}: expected arm64, layout, screenshots or sources"
+      [[ $2 =~ ^(arm64|screenshots|sources)$ ]] || fail "invalid step ${2@Q}: expected arm64, screenshots or sources"
       skipped+=" $2"
       ;;
     *) usage ;;
@@ -44,15 +44,14 @@ step() { run bash "systemd/release/$1.sh" "${@:2}"; }
 [[ -z $tag || $tag = "v$version" ]] || fail "invalid tag ${tag@Q}: expected v$version, the version in Cargo.toml"
 [ ! -e "$out" ] || fail "$out exists" "delete it, or pass another --out"
 # An earlier run may have regenerated these files.
-changes=$(git status --porcelain -- . ':!src/root/hot-functions.txt' ':!docs/images')
+changes=$(git status --porcelain -- . ':!docs/images')
 [ -z "$changes" ] || fail "the checkout has uncommitted changes:"$'\n'"$changes" "commit or stash them"
 [[ $(uname -m) = x86_64 && $(cat /etc/debian_version) = 12.* ]] ||
   fail "this host is not Debian 12 for x86-64" "build in a container, as .github/workflows/release.yml does"
-if wants layout || wants screenshots; then [ "$(id -u)" = 0 ] || fail "the layout and the screenshots need root"; fi
+if wants screenshots; then [ "$(id -u)" = 0 ] || fail "the screenshots need root"; fi
 
 architectures=(amd64) purposes=(build static release repository)
 if wants arm64; then architectures+=(arm64) purposes+=(arm64 static-arm64); fi
-if wants layout; then purposes+=(layout); fi
 if wants screenshots; then purposes+=(test); fi
 run bash tests/packages.sh "${purposes[@]}"
 
@@ -65,12 +64,7 @@ step manual "$site" "$url"
 
 for architecture in "${architectures[@]}"; do
   flags=()
-  if [ "$architecture" = arm64 ]; then
-    flags=(--arm64)
-  elif wants layout; then
-    layout=$(run bash benches/layout/run.sh)
-    flags=(--layout "$layout")
-  fi
+  if [ "$architecture" = arm64 ]; then flags=(--arm64); fi
   dynamic=$(run bash systemd/build.sh "${flags[@]}")
   static=$(run bash systemd/build.sh "${flags[@]}" --static)
   SOURCE_DATE_EPOCH=$(git log -1 --format=%ct) step binaries "$site" "$architecture" "$static" "$dynamic"
@@ -87,4 +81,4 @@ mkdir -p "$(dirname "$out")"
 mv -T "$site" "$out"
 echo "The ${unsigned:+unsigned }release $version for $url is in $out."
 wants sources || echo "warning: do not distribute this release: it lacks the sources that the LGPL requires" >&2
-git status --short -- src/root/hot-functions.txt docs/images
+git status --short -- docs/images

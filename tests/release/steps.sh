@@ -28,7 +28,7 @@ git init --quiet
 git -c core.compression=0 add --all
 git -c user.name=test -c user.email=test@stead.invalid -c gc.auto=0 commit --quiet --message=test
 step() { bash "systemd/release/$1.sh" "${@:2}"; }
-release() { step release --url "$url" --out "$site" --skip arm64 --skip layout --skip screenshots --skip sources "$@"; }
+release() { step release --url "$url" --out "$site" --skip arm64 --skip screenshots --skip sources "$@"; }
 
 for pin in gitea: moby/buildkit:v debian-; do expect "the version of $pin is listed" 0 "$pin" step versions; done
 expect 'no key' 2 '--key KEY' release
