@@ -13,7 +13,25 @@ fn main() -> io::Result<()> {
         // Shrinks the relocation table, which every process reads at its start, by over 1 MB.
         println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
     }
+    if env::var("PROFILE").is_ok_and(|profile| profile == "release") && links_with_lld()? {
+        // Merges identical functions. Rust does not promise that their addresses differ.
+        println!("cargo:rustc-link-arg-bins=-Wl,--icf=all");
+    }
     prefer_static_libseccomp()
+}
+
+/// Links an empty program with this build's settings, and searches it for LLD's signature.
+#[expect(clippy::disallowed_methods, reason = "the build script does not depend on `stead_sys`")]
+fn links_with_lld() -> io::Result<bool> {
+    let var = |name: &str| env::var(name).unwrap_or_default();
+    let [source, program] = ["probe.rs", "probe"].map(|name| Path::new(&var("OUT_DIR")).join(name));
+    fs::write(&source, "fn main() {}")?;
+    let mut rustc = Command::new(var("RUSTC"));
+    rustc.arg(source).args(["--target", &var("TARGET"), "-o"]).arg(&program);
+    rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
+    rustc.args(var("CARGO_ENCODED_RUSTFLAGS").split_terminator('\x1f'));
+    let linked = if rustc.output()?.status.success() { fs::read(program)? } else { Vec::new() };
+    Ok(String::from_utf8_lossy(&linked).contains("Linker: LLD"))
 }
 
 /// Whether the linker is LLD or GNU ld. Others, such as gold, cannot pack relocations.
