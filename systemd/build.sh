@@ -3,11 +3,11 @@
 #
 #   --arm64     cross-compiles for arm64; needs Debian and rustup, and root if packages are missing
 #   --static    links glibc and OpenSSL statically, so that the binary runs on any distribution
-#   --profile   Cargo profile; the default is release
+#   --profile   Cargo profile; the default is dist, whose link-time optimization needs far more memory than release
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}
-architecture=$(uname -m) linkage='' profile=release
+architecture=$(uname -m) linkage='' profile=dist
 cargo_flags=() rustc_flags=()
 while [ $# -gt 0 ]; do
   case $1 in

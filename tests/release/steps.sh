@@ -13,8 +13,8 @@ stand_in "$work/with-ssl" "$version" -Wl,--no-as-needed -lssl
 install -D /dev/stdin "$work/path/cargo" <<END
 #!/bin/sh
 case \$* in
-  rustc*crt-static*) install -D "$work/static" target/release/stead ;;
-  rustc*) install -D "$work/dynamic" target/release/stead ;;
+  rustc*crt-static*) install -D "$work/static" target/dist/stead ;;
+  rustc*) install -D "$work/dynamic" target/dist/stead ;;
   *) exec "$(command -v cargo)" "\$@" ;;
 esac
 END
