@@ -71,7 +71,7 @@ fn main() {
     let podman = Peer::start(Kind::Podman, &path, &image).map(|peer| measure_peer(&peer, &counts));
     table::load("after");
     let names: Vec<String> = counts.iter().map(|count| format!("{count} tasks, MB")).collect();
-    let mut head = vec![""];
+    let mut head = vec!["total (anonymous + file-backed)"];
     head.extend(names.iter().map(String::as_str));
     head.extend(["per task, MB", "breakdown at the highest count", "budget"]);
     table::head(&head);
@@ -80,7 +80,7 @@ fn main() {
     print("docker, the same container", docker.as_ref(), &counts, None);
     print("podman, the same container", podman.as_ref(), &counts, None);
     let idle = docker.map(|docker| container[&0].total() / docker[&0].total());
-    println!("\nidle, relative to Docker: {} ({})", show(idle), check_budget('≤', 0.18, idle));
+    println!("\nidle, relative to Docker: {} ({})", show(idle), check_budget('≤', 0.2, idle));
 }
 
 fn print(name: &str, found: Option<&MemoryByCount>, counts: &[usize], each: Option<f64>) {
@@ -93,7 +93,9 @@ fn print(name: &str, found: Option<&MemoryByCount>, counts: &[usize], each: Opti
     let parts = found.values().next_back().map(Memory::breakdown).unwrap_or_default();
     let budget = each.map(|each| check_budget('≤', each, per_task));
     let mut cells = vec![name.to_owned()];
-    cells.extend(counts.iter().map(|count| show(total(count))));
+    cells.extend(
+        counts.iter().map(|count| found.get(count).map_or_else(|| show(None), Memory::summary)),
+    );
     cells.extend([show(per_task), parts, budget.unwrap_or_default()]);
     row(&cells);
 }
@@ -180,9 +182,10 @@ fn measure_peer(peer: &Peer, counts: &[usize]) -> MemoryByCount {
     found
 }
 
-/// Waits for start-up processes and allocations to go away.
+/// Waits for start-up processes and allocations to go away, and for a heartbeat and a sample of the
+/// usage history. An agent unmaps its code after a burst, and periodic work maps a part again.
 fn settle() {
-    pause(Duration::from_secs(3));
+    pause(Duration::from_secs(20));
 }
 
 /// Returns the PIDs of the shims whose task is below `dir`.

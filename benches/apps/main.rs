@@ -58,10 +58,10 @@ fn main() {
     let stead = measure_stead(&parent, &image);
     table::load("after");
     let ratio = docker.as_ref().map(|docker| stead.total() / docker.total());
-    table::head(&["ten apps", "MB", "breakdown"]);
+    table::head(&["ten apps", "MB (anonymous + file-backed)", "breakdown"]);
     for (name, memory) in [("stead", Some(stead)), ("Docker with Traefik", docker)] {
         let Some(memory) = memory else { continue };
-        row(&[name.to_owned(), show(Some(memory.total())), memory.breakdown()]);
+        row(&[name.to_owned(), memory.summary(), memory.breakdown()]);
     }
     println!("\nratio: {} ({})", show(ratio), check_budget('≤', 0.2, ratio));
 }

@@ -1,4 +1,8 @@
 //! Measures the proportional set size (PSS) of processes, in which shared pages count once.
+//!
+//! The kernel can reclaim the file-backed part. Cached pages that no process maps are not counted.
+//! Set `STEAD_BINARY` to an installed or copied binary: the linker's own output can be cached in
+//! folios of 2 MB, each of which a single page fault maps.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,16 +12,21 @@ use std::path::Path;
 use crate::proc;
 use crate::table::show;
 
-/// Megabytes by program name.
-pub(crate) struct Memory(BTreeMap<String, f64>);
+/// Sizes in megabytes.
+#[derive(Default)]
+pub(crate) struct Memory {
+    by_program: BTreeMap<String, f64>,
+    file_backed: f64,
+}
 
 impl Memory {
     pub(crate) fn of(pids: impl IntoIterator<Item = u32>) -> Self {
-        let mut sizes = BTreeMap::new();
-        for (program, size) in pids.into_iter().filter_map(measure) {
-            *sizes.entry(program).or_default() += size;
+        let mut memory = Self::default();
+        for (program, [size, file_backed]) in pids.into_iter().filter_map(measure) {
+            *memory.by_program.entry(program).or_default() += size;
+            memory.file_backed += file_backed;
         }
-        Self(sizes)
+        memory
     }
 
     /// Measures an agent, and its descendants that run the same binary. The agent is a subreaper,
@@ -34,20 +43,31 @@ impl Memory {
     }
 
     pub(crate) fn total(&self) -> f64 {
-        self.0.values().fold(0.0, |sum, size| sum + size)
+        self.by_program.values().fold(0.0, |sum, size| sum + size)
+    }
+
+    /// Formats `total (anonymous + file-backed)`. Shared memory counts as anonymous.
+    pub(crate) fn summary(&self) -> String {
+        let sizes = [self.total(), self.total() - self.file_backed, self.file_backed];
+        let [total, anonymous, file_backed] = sizes.map(|size| show(Some(size)));
+        format!("{total} ({anonymous} + {file_backed})")
     }
 
     pub(crate) fn breakdown(&self) -> String {
-        let parts = self.0.iter().map(|(program, size)| format!("{program} {}", show(Some(*size))));
+        let parts = self
+            .by_program
+            .iter()
+            .map(|(program, size)| format!("{program} {}", show(Some(*size))));
         parts.collect::<Vec<_>>().join(", ")
     }
 }
 
-/// Returns a process's program name and megabytes, or `None` if it has exited.
-fn measure(pid: u32) -> Option<(String, f64)> {
-    let kib = field(pid, "smaps_rollup", "Pss:")?;
+/// Returns a process's program name with its total and file-backed megabytes, or `None` if it has
+/// exited.
+fn measure(pid: u32) -> Option<(String, [f64; 2])> {
+    let kib = [field(pid, "smaps_rollup", "Pss:")?, field(pid, "smaps_rollup", "Pss_File:")?];
     let program = Path::new(cmdline(pid).first()?).file_name()?.to_string_lossy().into_owned();
-    Some((program, f64::from(kib) * 1024.0 / 1e6))
+    Some((program, kib.map(|kib| f64::from(kib) * 1024.0 / 1e6)))
 }
 
 fn parent(pid: u32) -> Option<u32> {
