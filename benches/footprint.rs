@@ -67,6 +67,7 @@ fn main() {
     }
     let container = measure_stead(&parent, Workload::Container { image: &image.layout }, &counts);
     let raw_exec = measure_stead(&parent, Workload::Command { driver: "raw_exec" }, &counts);
+    let idle = measure_idle(&parent);
     let docker = Peer::start(Kind::Docker, &path, &image).map(|peer| measure_peer(&peer, &counts));
     let podman = Peer::start(Kind::Podman, &path, &image).map(|peer| measure_peer(&peer, &counts));
     table::load("after");
@@ -79,8 +80,9 @@ fn main() {
     print("stead, raw_exec", Some(&raw_exec), &counts, Some(0.6));
     print("docker, the same container", docker.as_ref(), &counts, None);
     print("podman, the same container", podman.as_ref(), &counts, None);
-    let idle = docker.map(|docker| container[&0].total() / docker[&0].total());
-    println!("\nidle, relative to Docker: {} ({})", show(idle), check_budget('≤', 0.2, idle));
+    println!("\nidle agent at its largest, MB: {}", idle.summary());
+    let idle = docker.map(|docker| idle.total() / docker[&0].total());
+    println!("idle, relative to Docker: {} ({})", show(idle), check_budget('≤', 0.2, idle));
 }
 
 fn print(name: &str, found: Option<&MemoryByCount>, counts: &[usize], each: Option<f64>) {
@@ -116,6 +118,17 @@ fn measure_stead(parent: &Path, work: Workload<'_>, counts: &[usize]) -> MemoryB
         found.insert(*count, Memory::of_stead(agent.child.id()));
     }
     found
+}
+
+/// Returns the largest of six samples of an idle agent. Some of its work runs once a minute, so a
+/// single sample depends on the time since the agent last unmapped its code.
+fn measure_idle(parent: &Path) -> Memory {
+    let agent = Agent::start(parent);
+    let samples = (0..6).map(|_| {
+        settle();
+        Memory::of_stead(agent.child.id())
+    });
+    samples.max_by(|a, b| a.total().total_cmp(&b.total())).unwrap()
 }
 
 /// Measures an idle agent with the usage history off and on, twice each. The agent is restarted
