@@ -1,13 +1,19 @@
 //! Sends allocation status updates to the servers. An update goes out immediately if no request is
-//! in flight, and is coalesced with others otherwise. Only the progress before an allocation's
-//! first start is debounced, so that a quick start causes one Raft commit instead of three.
+//! in flight, and is coalesced with others otherwise. Two kinds are debounced:
+//!
+//! - Progress before an allocation's first start, so that a quick start causes one Raft commit
+//!   instead of three.
+//! - First starts, while many other allocations are starting. Each commit makes the watchers read
+//!   all allocations again, so one commit per start would be quadratic. The delay shrinks with the
+//!   number of remaining starts, and the last ones have none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use stead_model::allocation::TaskPhase;
-use stead_model::{AllocId, Allocation, NodeId, TaskState};
+use stead_model::{AllocId, Allocation, ClientStatus, NodeId, TaskState};
+use stead_sys::clock;
 use stead_sys::error::{self, ErrorKind};
 use stead_sys::tasks::CancellationToken;
 use tokio::sync::{Notify, watch};
@@ -16,6 +22,19 @@ use super::upstream::{self, Upstream};
 
 /// Maximum delay of an update that only reports the preparation of tasks.
 const PREPARATION_DEBOUNCE: Duration = Duration::from_millis(100);
+/// Number of starting allocations that delay no update.
+const UNPACED_STARTS: usize = 8;
+/// Delay of an update for each further starting allocation.
+const DEBOUNCE_PER_START: Duration = Duration::from_millis(4);
+const MAX_DEBOUNCE: Duration = Duration::from_millis(250);
+
+/// Class of an update, from the least to the most urgent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    Preparation,
+    FirstStart,
+    Immediate,
+}
 
 /// Whether no task has started yet, and the update has nothing that the servers act on.
 fn is_preparing(alloc: &Allocation) -> bool {
@@ -42,6 +61,10 @@ struct Unsent {
     allocs: BTreeMap<AllocId, Allocation>,
     /// Allocations in the request that is in flight.
     sending: BTreeSet<AllocId>,
+    /// The highest urgency in `allocs`.
+    urgency: Option<Urgency>,
+    /// Pending allocations whose latest update, sent or not, is a preparation.
+    starting: BTreeSet<AllocId>,
     /// Sequence number of the last queued update.
     sequence: u64,
     /// Set while the node stops its tasks for a shutdown. Terminal statuses are then dropped,
@@ -49,14 +72,49 @@ struct Unsent {
     suppress_terminal: bool,
 }
 
+impl Unsent {
+    /// Returns the urgency of an update, and records whether its allocation is starting.
+    fn classify(&mut self, alloc: &Allocation) -> Urgency {
+        let was_starting = self.starting.remove(&alloc.id);
+        if is_preparing(alloc) {
+            if alloc.client_status == ClientStatus::Pending {
+                self.starting.insert(alloc.id.clone());
+            }
+            Urgency::Preparation
+        } else if was_starting
+            && alloc.client_status == ClientStatus::Running
+            && alloc.deployment_status.is_none()
+            && alloc.handover.is_none()
+        {
+            Urgency::FirstStart
+        } else {
+            Urgency::Immediate
+        }
+    }
+
+    /// Returns the time for which the queued updates may wait.
+    fn delay(&self) -> Duration {
+        let paced = self.starting.len().saturating_sub(UNPACED_STARTS);
+        let paced = u32::try_from(paced).unwrap_or(u32::MAX);
+        let delay = DEBOUNCE_PER_START.saturating_mul(paced).min(MAX_DEBOUNCE);
+        match self.urgency {
+            Some(Urgency::Preparation) => delay.max(PREPARATION_DEBOUNCE),
+            Some(Urgency::FirstStart) => delay,
+            Some(Urgency::Immediate) | None => Duration::ZERO,
+        }
+    }
+}
+
 impl PendingUpdates {
     /// Queues a status update, replacing any unsent update of the same allocation.
     pub fn put(&self, alloc: Allocation) {
         let mut unsent = self.lock();
+        let urgency = unsent.classify(&alloc);
         if unsent.suppress_terminal && alloc.client_status.is_terminal() {
             return;
         }
         unsent.allocs.insert(alloc.id.clone(), alloc);
+        unsent.urgency = unsent.urgency.max(Some(urgency));
         unsent.sequence += 1;
         drop(unsent);
         self.wake.notify_one();
@@ -87,32 +145,29 @@ impl PendingUpdates {
 
     fn take(&self) -> (Vec<Allocation>, u64) {
         let mut unsent = self.lock();
+        unsent.urgency = None;
         unsent.sending = unsent.allocs.keys().cloned().collect();
         (std::mem::take(&mut unsent.allocs).into_values().collect(), unsent.sequence)
     }
 
     fn requeue(&self, allocs: Vec<Allocation>) {
         let mut unsent = self.lock();
+        unsent.urgency = Some(Urgency::Immediate);
         for alloc in allocs {
             unsent.allocs.entry(alloc.id.clone()).or_insert(alloc);
         }
     }
 
-    /// Whether updates are queued, and all of them can be debounced.
-    fn has_only_preparations(&self) -> bool {
-        let unsent = self.lock();
-        !unsent.allocs.is_empty() && unsent.allocs.values().all(is_preparing)
-    }
-
     /// Waits until the queued updates are due. No request may be in flight.
     async fn debounce(&self) {
         self.lock().sending.clear();
-        let urgent = async {
-            while self.has_only_preparations() {
-                self.wake.notified().await;
+        let began = clock::monotonic();
+        loop {
+            let left = self.lock().delay().saturating_sub(began.elapsed());
+            if left.is_zero() || tokio::time::timeout(left, self.wake.notified()).await.is_err() {
+                return;
             }
-        };
-        tokio::time::timeout(PREPARATION_DEBOUNCE, urgent).await.unwrap_or_default();
+        }
     }
 
     /// Sends updates until stopped.
@@ -171,6 +226,53 @@ mod tests {
     fn update(id: &str, state: TaskPhase) -> Allocation {
         let task_states = [("web".to_owned(), TaskState { state, ..TaskState::default() })].into();
         Allocation { id: id.into(), task_states, ..Allocation::default() }
+    }
+
+    fn started(number: usize) -> Allocation {
+        let alloc = update(&number.to_string(), TaskPhase::Running);
+        Allocation { client_status: ClientStatus::Running, ..alloc }
+    }
+
+    fn starting(count: usize) -> PendingUpdates {
+        let updates = PendingUpdates::default();
+        for number in 0..count {
+            updates.put(update(&number.to_string(), TaskPhase::Pending));
+        }
+        updates
+    }
+
+    /// Returns the number of requests while `count` allocations start at intervals of 15 ms.
+    fn requests(count: usize) -> usize {
+        let (updates, mut waited, mut sent) = (starting(count), Duration::ZERO, 0);
+        for number in 0..count {
+            updates.put(started(number));
+            waited += Duration::from_millis(15);
+            if updates.lock().delay() < waited {
+                updates.take();
+                (waited, sent) = (Duration::ZERO, sent + 1);
+            }
+        }
+        assert!(updates.take().0.is_empty(), "the last start was delayed");
+        sent
+    }
+
+    #[test]
+    fn many_starts_share_requests() {
+        assert_eq!(requests(UNPACED_STARTS), UNPACED_STARTS);
+        assert!(requests(200) <= 2 * requests(20), "{} and {}", requests(200), requests(20));
+    }
+
+    #[test]
+    fn failures_and_changes_of_running_allocations_are_not_delayed_by_starts() {
+        let failed = Allocation { client_status: ClientStatus::Failed, ..started(1) };
+        for urgent in [failed, started(0)] {
+            let updates = starting(200);
+            updates.put(started(0));
+            assert_eq!(updates.lock().delay(), MAX_DEBOUNCE);
+            updates.put(urgent);
+            updates.put(started(2));
+            assert_eq!(updates.lock().delay(), Duration::ZERO);
+        }
     }
 
     #[tokio::test]
