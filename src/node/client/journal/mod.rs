@@ -89,6 +89,8 @@ struct Pending {
     records: records::Records,
     groups: GroupLists,
     waiters: Vec<Waiter>,
+    /// Whether there is a waiter, or a row that is not deferred.
+    is_due: bool,
     closed: bool,
 }
 
@@ -198,6 +200,11 @@ impl Journal {
         self.enqueue(entries, None)
     }
 
+    /// Queues an entry for the next transaction, without causing one. Until then, a crash loses it.
+    pub(crate) fn defer(&self, entry: &Entry<'_>) -> Result<(), JournalError> {
+        self.shared.lock().add(entry)
+    }
+
     /// Writes the entries and waits until they are durable.
     pub async fn commit(&self, entries: Vec<Entry<'_>>) -> Result<(), JournalError> {
         let (sender, receiver) = oneshot::channel();
@@ -219,6 +226,7 @@ impl Journal {
         if pending.closed {
             return Err(JournalError::Closed);
         }
+        pending.is_due = true;
         add(&mut pending)?;
         pending.waiters.extend(waiter);
         drop(pending);
@@ -285,9 +293,10 @@ fn run_writer(shared: &Shared, mut connection: Connection) {
     loop {
         let (rows, waiters, closed) = {
             let mut pending = shared.lock();
-            while pending.rows.is_empty() && pending.waiters.is_empty() && !pending.closed {
+            while !pending.is_due && !pending.closed {
                 pending = shared.wake.wait(pending).unwrap_or_else(PoisonError::into_inner);
             }
+            pending.is_due = false;
             let taken = std::mem::take(&mut pending.rows);
             (taken, std::mem::take(&mut pending.waiters), pending.closed)
         };
@@ -303,6 +312,7 @@ fn run_writer(shared: &Shared, mut connection: Connection) {
             tracing::error!(error = %error::chain(error), "failed to write the journal; retrying");
         }
         if written.is_err() {
+            pending.is_due = true;
             for (key, value) in rows {
                 pending.rows.entry(key).or_insert(value);
             }

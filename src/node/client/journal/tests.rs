@@ -45,6 +45,21 @@ async fn queued_rows_are_flushed_on_close() {
 }
 
 #[tokio::test]
+async fn deferred_rows_are_written_with_the_next_transaction_or_on_close() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("client.db");
+    let (journal, writer, _) = Journal::open(&path).unwrap();
+    let stored = || inspect(&path).unwrap().allocs.len();
+    journal.defer(&Entry::Alloc(&row("a"))).unwrap();
+    assert_eq!(stored(), 0);
+    journal.commit(Vec::new()).await.unwrap();
+    journal.defer(&Entry::Alloc(&row("b"))).unwrap();
+    assert_eq!(stored(), 1);
+    writer.close();
+    assert_eq!(stored(), 2);
+}
+
+#[tokio::test]
 async fn deleting_an_allocation_deletes_its_pending_task_rows() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("client.db");

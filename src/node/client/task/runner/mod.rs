@@ -184,8 +184,8 @@ impl Runner {
         if is_new {
             runner.create_container();
             runner.emit(&TaskEventKind::Received);
-            // Persist now, because the task may wait a long time to be released.
-            runner.save();
+            // Recovery ignores this row without the allocation's, so both share a transaction.
+            runner.save_later();
         }
         runner
     }
@@ -425,10 +425,21 @@ impl Runner {
     fn perform_all(&mut self, mut actions: Vec<Action>) {
         self.review_for_sleep(&mut actions);
         failure::log_step(&self.alloc, &self.task, &self.row.state, &actions);
+        // The first release only adds an event, which the next agent would add again.
+        let is_first_release = matches!(actions.as_slice(), [Action::Prepare])
+            && self.row.state.state == TaskPhase::Pending
+            && self.row.state.started_at.is_never()
+            && self.row.handle.is_none()
+            && self.kept.is_none();
         for action in actions {
             self.perform(action);
         }
         self.sync_row();
+        if is_first_release {
+            self.save_later();
+        } else {
+            self.save();
+        }
     }
 
     fn perform(&mut self, action: Action) {
@@ -491,7 +502,6 @@ impl Runner {
         state.failed = self.lifecycle.has_failed();
         self.row.tracker = self.lifecycle.tracker().clone();
         self.row.purpose = self.lifecycle.purpose();
-        self.save();
     }
 
     fn emit(&mut self, task_event: &TaskEventKind) {
@@ -526,6 +536,13 @@ impl Runner {
         if let Err(error) = self.client.journal.note(vec![entry]) {
             tracing::warn!(alloc = %self.alloc.id, task = %self.task, error = %error::chain(&error), "failed to journal the task state");
         }
+    }
+
+    /// Like [`Self::save`], for a change that recovery does not need.
+    fn save_later(&self) {
+        let entry = Entry::Task(&self.alloc.id, &self.task, &self.row);
+        // The next `save` logs a row that cannot be encoded.
+        drop(self.client.journal.defer(&entry));
     }
 
     fn publish(&mut self) {
