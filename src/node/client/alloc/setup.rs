@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use stead_driver::{EtcFiles, Isolation};
+use stead_model::ephemeral_disk::is_sticky;
 use stead_model::isolation::Membership;
 use stead_model::task_network::TaskNetwork;
 use stead_model::{Allocation, Task, TaskGroup};
@@ -52,16 +53,21 @@ pub(super) async fn set_up_alloc(
         }
         ingress.protect_ports(&row.alloc).await;
     }
-    let (built, status) =
-        tokio::join!(create_dirs(&client, dir, group, &row), set_up_network(&client, &row));
+    // The transfer of a sticky disk journals the row without its network.
+    let may_queue = !is_journaled && !is_sticky(&group);
+    let network = async {
+        let status = set_up_network(&client, &row).await;
+        let known = status.as_ref().ok().and_then(Option::as_ref);
+        let is_queued = may_queue && known.is_some_and(|it| queue_row(&client, &row, &it.plan));
+        (status, is_queued)
+    };
+    let (built, (status, is_queued)) =
+        tokio::join!(create_dirs(&client, dir, group, &row), network);
     built?;
     disk::receive(&client, &row).await?;
     let mut sandbox = TaskSandbox { is_made: true, ..TaskSandbox::default() };
     if let Some(status) = status? {
-        let plan = serde_json::to_value(&status.plan);
-        if !is_bare(&status.plan) {
-            row.network = Some(plan.map_err(|error| format!("alloc {}: {error}", row.alloc.id))?);
-        }
+        store_plan(&mut row, &status.plan)?;
         sandbox.status = network::reported_status(&row.alloc, &status);
         sandbox.hostname = match status.netns {
             Some(_) => Some(status.plan.hostname.clone()),
@@ -82,10 +88,27 @@ pub(super) async fn set_up_alloc(
     crate::cni::set_up(&client, &mut row, &mut sandbox, has_root).await?;
     // Until this row is written, the next agent would treat the directory and network as leftovers.
     if journaled.as_ref() != Some(&row.network) {
-        let written = client.journal.commit(vec![Entry::Alloc(&row)]).await;
+        // A commit also waits for the rows that were queued before it.
+        let entries = if is_queued { Vec::new() } else { vec![Entry::Alloc(&row)] };
+        let written = client.journal.commit(entries).await;
         written.map_err(|error| error::chain(&error))?;
     }
     Ok((sandbox, row))
+}
+
+fn store_plan(row: &mut AllocRow, plan: &NetworkPlan) -> Result<(), String> {
+    if !is_bare(plan) {
+        let plan = serde_json::to_value(plan);
+        row.network = Some(plan.map_err(|error| format!("alloc {}: {error}", row.alloc.id))?);
+    }
+    Ok(())
+}
+
+/// Queues the row with `plan`, so that its fsync overlaps the rest of the setup, which the next agent
+/// repeats in any case. Returns whether the row is queued.
+fn queue_row(client: &ClientContext, row: &AllocRow, plan: &NetworkPlan) -> bool {
+    let mut row = row.clone();
+    store_plan(&mut row, plan).is_ok() && client.journal.note(vec![Entry::Alloc(&row)]).is_ok()
 }
 
 /// Returns the decoded dispatch payload.
