@@ -55,6 +55,25 @@ pub(crate) fn filter_view(query: &Query, alloc: &Allocation) -> Value {
     }
 }
 
+/// Responds with the stubs of the allocations that `find` returns beside the highest modify index of
+/// its set. Nothing is rendered until the wait is over.
+pub(super) async fn stubs(
+    cx: &Context,
+    query: &Query,
+    topics: &[Topic],
+    options: AllocStubOptions,
+    find: impl Fn(&State) -> (Option<stead_model::Index>, Vec<Arc<Allocation>>),
+) -> HandlerResult {
+    let read = |state: &State| {
+        let (newest, found) = find(state);
+        let rows: Vec<_> = found.into_iter().map(|it| (it.id.to_string(), it)).collect();
+        (newest.unwrap_or_else(|| state.table_index(Table::Allocs)), rows)
+    };
+    let stub = |alloc: &Arc<Allocation>| view::alloc_stub(alloc, options);
+    let render = |_: &State, alloc: Arc<Allocation>| view::alloc_stub(&alloc, options);
+    blocking_query::typed_rows(cx, query, topics, read, stub, render).await
+}
+
 /// `GET /v1/allocations`.
 pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
     let prefix = query.text("prefix").to_owned();

@@ -9,7 +9,7 @@ use stead_model::{Deployment, DeploymentId};
 use stead_server::{DeploymentChanged, SetAllocHealth};
 use stead_state::{RowKey, State, Table, Topic};
 
-use super::allocations::{check_id, check_prefix};
+use super::allocations::{check_id, check_prefix, stubs};
 use super::view::{self, AllocStubOptions};
 use crate::context::Context;
 use crate::error::HttpError;
@@ -78,12 +78,9 @@ pub(crate) async fn deployment(cx: &Context, query: &Query, id: &DeploymentId) -
 
 pub(crate) async fn allocations(cx: &Context, query: &Query, id: &DeploymentId) -> HandlerResult {
     let options = AllocStubOptions { resources: false, task_states: true };
-    blocking_query::rows(cx, query, &[Topic::AllocsOfDeployment(id.clone())], |state| {
-        let found = state.allocs_by_deployment(id);
-        let rows: Vec<_> =
-            found.map(|a| (a.id.to_string(), view::alloc_stub(a, options))).collect();
+    stubs(cx, query, &[Topic::AllocsOfDeployment(id.clone())], options, |state| {
         let newest = state.allocs_by_deployment(id).map(|alloc| alloc.modify_index).max();
-        (newest.unwrap_or_else(|| state.table_index(Table::Allocs)), rows)
+        (newest, state.allocs_by_deployment(id).cloned().collect())
     })
     .await
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use stead_model::{EvalId, Evaluation};
 use stead_state::{RowKey, State, Table, Topic};
 
-use super::allocations::{check_id, check_prefix};
+use super::allocations::{check_id, check_prefix, stubs};
 use super::view::{self, AllocStubOptions};
 use crate::context::Context;
 use crate::error::HttpError;
@@ -118,13 +118,9 @@ pub(crate) async fn eval(cx: &Context, query: &Query, id: &EvalId) -> HandlerRes
 
 pub(crate) async fn allocations(cx: &Context, query: &Query, id: &EvalId) -> HandlerResult {
     let options = AllocStubOptions { resources: false, task_states: true };
-    blocking_query::rows(cx, query, &[Topic::AllocsOfEval(id.clone())], |state| {
-        let rows: Vec<_> = state
-            .allocs_by_eval(id)
-            .map(|a| (a.id.to_string(), view::alloc_stub(a, options)))
-            .collect();
+    stubs(cx, query, &[Topic::AllocsOfEval(id.clone())], options, |state| {
         let newest = state.allocs_by_eval(id).map(|alloc| alloc.modify_index).max();
-        (newest.unwrap_or_else(|| state.table_index(Table::Allocs)), rows)
+        (newest, state.allocs_by_eval(id).cloned().collect())
     })
     .await
 }

@@ -77,21 +77,13 @@ pub(crate) async fn allocations(cx: &Context, query: &Query, key: &JobKey) -> Ha
         task_states: query.flag("task_states", true)?,
     };
     let topics = job_topics(Table::Allocs, key);
-    blocking_query::rows(cx, query, &topics, |state| {
+    super::allocations::stubs(cx, query, &topics, options, |state| {
         let create = state.job(key).map(|job| job.create_index);
         let allocs = state.allocs_by_job(key).filter(|alloc| {
             let own = alloc.job.as_ref().map(|job| job.create_index);
             all || create.is_none() || own == create
         });
-        let rows: Vec<_> =
-            allocs.map(|a| (a.id.to_string(), view::alloc_stub(a, options))).collect();
-        (
-            max_index(
-                state.allocs_by_job(key).map(|a| a.modify_index),
-                state.table_index(Table::Allocs),
-            ),
-            rows,
-        )
+        (state.allocs_by_job(key).map(|a| a.modify_index).max(), allocs.cloned().collect())
     })
     .await
 }
