@@ -20,6 +20,7 @@
 //! - `insecure_tls`: a TLS verifier that accepts any certificate.
 //! - `ip_route`: detection of a host without IPv4.
 //! - `journal`: diagnostics on stderr, with priorities for the systemd journal.
+//! - `json`: the JSON deserializer that all crates share.
 //! - `metrics`: counters and samples.
 //! - `mount_table`: the mount table, and mount propagation.
 //! - `new_namespace`: user namespaces, and network namespaces that they own.
@@ -61,6 +62,8 @@ pub mod insecure_tls;
 #[doc(hidden)]
 pub mod ip_route;
 pub mod journal;
+#[doc(hidden)]
+pub mod json;
 mod macros;
 pub mod metrics;
 pub mod mount_table;

@@ -199,7 +199,8 @@ pub(crate) fn decode_entry(
         EntryKind::Blank => EntryPayload::Blank,
         EntryKind::Commands => EntryPayload::Normal(Batch::parse(text).map_err(decode_error)?),
         EntryKind::Membership => {
-            let circle: MembershipConfig = serde_json::from_str(&text).map_err(decode_error)?;
+            let circle: MembershipConfig =
+                stead_sys::json::from_str(&text).map_err(decode_error)?;
             EntryPayload::Membership(circle.into())
         }
     };

@@ -105,7 +105,7 @@ pub fn prepare_recovery(
 pub fn peers_to_remove(directory: &Path) -> Vec<(u64, String)> {
     // An unreadable file is reported when the recovery runs.
     let text = std::fs::read(directory.join(RECOVER_FILE)).unwrap_or_default();
-    let named: Vec<PeerEntry> = serde_json::from_slice(&text).unwrap_or_default();
+    let named: Vec<PeerEntry> = stead_sys::json::from_slice(&text).unwrap_or_default();
     let lost = named.into_iter().filter_map(|entry| match entry {
         PeerEntry::Lost { lost, address } => Some((lost, address)),
         PeerEntry::Address(_) | PeerEntry::Peer { .. } => None,
@@ -119,7 +119,7 @@ pub fn named(directory: &Path) -> Vec<String> {
     let texts =
         PEERS_FILES.iter().filter_map(|name| stead_sys::text_file::read(directory.join(name)).ok());
     let named =
-        texts.filter_map(|text| serde_json::from_str::<Vec<PeerEntry>>(&text).ok()).flatten();
+        texts.filter_map(|text| stead_sys::json::from_str::<Vec<PeerEntry>>(&text).ok()).flatten();
     let addresses = named.filter_map(|entry| match entry {
         PeerEntry::Address(address) | PeerEntry::Peer { address, .. } => Some(address),
         PeerEntry::Lost { .. } => None,
@@ -162,12 +162,12 @@ pub(crate) fn recover_if_requested(
     let file = |source| RecoveryError::File { path: path.clone(), source };
     let text = stead_sys::text_file::read(&path).map_err(file)?;
     let format_error = |source| RecoveryError::Form { path: path.clone(), source };
-    let named: Vec<PeerEntry> = serde_json::from_str(&text).map_err(format_error)?;
+    let named: Vec<PeerEntry> = stead_sys::json::from_str(&text).map_err(format_error)?;
     let mismatch = |reason| RecoveryError::Named { path: path.clone(), reason };
     let log = OfflineLog::open(&directory.join("raft.db")).map_err(RecoveryError::Log)?;
     let log = log.ok_or_else(|| mismatch("this server is not in a cluster yet".to_owned()))?;
     // The log may lack the latest membership, if that came with a snapshot or was purged.
-    let applied = applied.and_then(|text| serde_json::from_str::<MembershipRecord>(text).ok());
+    let applied = applied.and_then(|text| stead_sys::json::from_str::<MembershipRecord>(text).ok());
     let applied = applied.unwrap_or_default();
     let applied = (applied.position.map_or(0, |position| position.index), applied.circle);
     let logged = log.membership().map_err(RecoveryError::Log)?;

@@ -72,8 +72,8 @@ impl StateMachine {
         watch: Watch,
     ) -> Result<Self, serde_json::Error> {
         let stored = |key: &str| loaded.meta.get(key).map_or("null", String::as_str);
-        let applied: Option<StoredLogId> = serde_json::from_str(stored(APPLIED))?;
-        let membership: Option<MembershipRecord> = serde_json::from_str(stored(MEMBERSHIP))?;
+        let applied: Option<StoredLogId> = stead_sys::json::from_str(stored(APPLIED))?;
+        let membership: Option<MembershipRecord> = stead_sys::json::from_str(stored(MEMBERSHIP))?;
         let published = AppliedState {
             applied: applied.map(LogId::from),
             membership: Arc::new(membership.unwrap_or_default().into()),

@@ -55,12 +55,12 @@ pub fn check_storage(directory: &Path, name: &str) -> Result<Option<State>, Stor
 
 /// Returns the last log entry that was applied to the state with this metadata.
 pub(crate) fn applied_log_id(meta: &BTreeMap<String, String>) -> Option<StoredLogId> {
-    serde_json::from_str(meta.get(APPLIED)?).ok()?
+    stead_sys::json::from_str(meta.get(APPLIED)?).ok()?
 }
 
 /// Returns the ID of the server called `name`, if it is the only voter of the applied membership.
 pub(crate) fn only_voter(meta: &BTreeMap<String, String>, name: &str) -> Option<u64> {
-    let record: MembershipRecord = serde_json::from_str(meta.get(MEMBERSHIP)?).ok()?;
+    let record: MembershipRecord = stead_sys::json::from_str(meta.get(MEMBERSHIP)?).ok()?;
     let voters: Vec<&u64> = record.circle.voters.iter().flatten().collect();
     let [voter] = voters[..] else { return None };
     (record.circle.members.get(voter)?.name == name).then_some(*voter)
@@ -86,7 +86,7 @@ pub(crate) fn read_log(path: &Path) -> rusqlite::Result<LogSummary> {
         let query = "SELECT value FROM facts WHERE key = ?1";
         log.query_row(query, [key], |row| row.get::<_, String>(0)).optional()
     };
-    let purged = fact("purged")?.and_then(|text| serde_json::from_str(&text).ok());
+    let purged = fact("purged")?.and_then(|text| stead_sys::json::from_str(&text).ok());
     let has_entries = log.query_row("SELECT EXISTS (SELECT 1 FROM log)", [], |row| row.get(0))?;
     Ok(LogSummary { is_used: has_entries || purged.is_some() || fact("vote")?.is_some(), purged })
 }

@@ -283,7 +283,7 @@ const SCHEDULER_CONFIG: &str = "default";
 
 fn scheduler_config(state: &State) -> Config {
     let row = state.row(RowTable::SchedulerConfig, SCHEDULER_CONFIG);
-    row.and_then(|row| serde_json::from_value(row.value.clone()).ok()).unwrap_or_default()
+    row.and_then(|row| stead_sys::json::from_ref(&row.value).ok()).unwrap_or_default()
 }
 
 /// Returns the leader's time, for checks that a follower makes too.

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize as _;
 use serde_json::Value;
 use stead_model::csi::{
     Plugin, PluginConfig, PluginInfo, PluginType, SECRETS_NAMESPACE, Volume, volume_key,
@@ -42,7 +41,7 @@ pub(crate) fn event_type(change: &Change) -> Option<&'static str> {
 
 /// Returns the volume of an event, without its plugin's health.
 pub(crate) fn event_payload(row: &Row) -> Value {
-    let volume = Volume::deserialize(&row.value).unwrap_or_default();
+    let volume = stead_sys::json::from_ref::<Volume>(&row.value).unwrap_or_default();
     serde_json::to_value(volume.with_status(None)).unwrap_or_default()
 }
 
@@ -156,7 +155,7 @@ fn reported<'a>(
     id: &str,
     report: &Value,
 ) -> Option<(&'a mut Plugin, PluginInfo)> {
-    let mut info = PluginInfo::deserialize(report).ok()?;
+    let mut info = stead_sys::json::from_ref::<PluginInfo>(report).ok()?;
     if node.status != NodeStatus::Ready {
         info.healthy = false;
         "the node is not ready".clone_into(&mut info.health_description);

@@ -196,7 +196,7 @@ impl Disk {
         }
         let tables: BTreeMap<String, u64> = meta
             .get("table_indexes")
-            .and_then(|text| serde_json::from_str(text).ok())
+            .and_then(|text| stead_sys::json::from_str(text).ok())
             .unwrap_or_default();
         let tables = tables.iter().map(|(name, index)| (name.as_str(), *index));
         state.restore_indexes(number("index").unwrap_or_default(), tables);

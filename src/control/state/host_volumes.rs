@@ -6,7 +6,6 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use serde::Deserialize as _;
 use stead_model::host_volume::{HostVolume, TaskGroupClaim};
 use stead_model::volume_use::{NamedVolumeUser, VolumeUse};
 use stead_model::{Allocation, NodeId};
@@ -44,7 +43,7 @@ impl State {
         let rows = self.plain(RECORD_TABLE).range::<_, Arc<str>>(range);
         rows.take_while(|(key, _)| key.starts_with(HostVolume::PREFIX))
             .filter(|(_, row)| row.value["NodeID"] == node.as_str())
-            .filter_map(|(_, row)| HostVolume::deserialize(&row.value).ok())
+            .filter_map(|(_, row)| stead_sys::json::from_ref::<HostVolume>(&row.value).ok())
             .collect()
     }
 

@@ -314,7 +314,7 @@ impl State {
 
     /// Returns the scaling policy with this ID.
     pub fn scaling_policy(&self, id: &str) -> Option<ScalingPolicy> {
-        serde::Deserialize::deserialize(&self.row(RowTable::ScalingPolicies, id)?.value).ok()
+        stead_sys::json::from_ref(&self.row(RowTable::ScalingPolicies, id)?.value).ok()
     }
 
     /// Returns a row of a plain JSON table.

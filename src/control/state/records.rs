@@ -55,7 +55,7 @@ pub struct Stored<T> {
 }
 
 fn decode<T: Record>(key: &str, row: &Row) -> Option<Stored<T>> {
-    let value = T::deserialize(&row.value).ok()?;
+    let value = stead_sys::json::from_ref::<T>(&row.value).ok()?;
     Some(Stored { key: key.to_owned(), value, modify_index: row.modify_index })
 }
 

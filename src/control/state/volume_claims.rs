@@ -3,7 +3,6 @@
 //! They are rows of [`VOLUME_CLAIMS_TABLE`], because 0.1.0 cannot read a new table. Garbage
 //! collection, a purge and a snapshot restore all keep these rows, as they keep the data.
 
-use serde::Deserialize as _;
 use stead_model::volume_claim::VolumeClaims;
 use stead_model::{Index, JobKey};
 
@@ -23,7 +22,12 @@ impl State {
     /// Returns a job's stored claims and the modify index of their row, which is 0 without a row.
     pub fn volume_claims(&self, owner: &JobKey) -> (VolumeClaims, Index) {
         let row = self.row(VOLUME_CLAIMS_TABLE, &volume_claims_key(owner));
-        row.map(|row| (VolumeClaims::deserialize(&row.value).unwrap_or_default(), row.modify_index))
-            .unwrap_or_default()
+        row.map(|row| {
+            (
+                stead_sys::json::from_ref::<VolumeClaims>(&row.value).unwrap_or_default(),
+                row.modify_index,
+            )
+        })
+        .unwrap_or_default()
     }
 }

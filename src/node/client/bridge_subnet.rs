@@ -76,7 +76,7 @@ pub(crate) fn restore(
 }
 
 fn subnet_of(row: &AllocRow) -> Option<Subnet4> {
-    let plan: NetworkPlan = serde_json::from_value(row.network.clone()?).ok()?;
+    let plan: NetworkPlan = stead_sys::json::from_value(row.network.clone()?).ok()?;
     let Attachment::Bridge { v4, .. } = plan.attachment else { return None };
     format!("{}/{}", v4.address, v4.prefix).parse().ok()
 }

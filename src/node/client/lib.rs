@@ -454,7 +454,7 @@ fn networks(
     }
     let plan = |row: &AllocRow| {
         let Some(stored) = &row.network else { return network::shared_ports_plan(&row.alloc) };
-        let mut plan: NetworkPlan = serde_json::from_value(stored.clone()).ok()?;
+        let mut plan: NetworkPlan = stead_sys::json::from_value(stored.clone()).ok()?;
         // The host's addresses may have changed while no agent was running.
         let published =
             network::port_bindings(&network::with_node_addresses(Arc::clone(&row.alloc), node));

@@ -97,7 +97,7 @@ impl TaskMask {
             task: name.to_owned(),
             public: format!("{} {} {name} {}", alloc.namespace, alloc.name, image.unwrap_or("")),
             dir,
-            generations: Mutex::new(serde_json::from_slice(&stored).unwrap_or_default()),
+            generations: Mutex::new(stead_sys::json::from_slice(&stored).unwrap_or_default()),
         });
         if let Some(task) = task {
             let (text, env) = (written_text(task), task.env.iter());

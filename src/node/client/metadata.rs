@@ -24,7 +24,7 @@ impl Metadata {
     /// Combines `configured` with the changes stored in `dir`.
     pub(crate) fn load(dir: &Path, configured: BTreeMap<String, String>) -> io::Result<Self> {
         let changed = match std::fs::read(dir.join(FILE)) {
-            Ok(text) => serde_json::from_slice(&text)?,
+            Ok(text) => stead_sys::json::from_slice(&text)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => MetaChange::new(),
             Err(error) => return Err(error),
         };

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use stead_model::trash;
@@ -94,7 +93,7 @@ async fn run(client: &Arc<ClientContext>, id: &str, call: Value) {
 
 async fn dispatch(client: &Arc<ClientContext>, call: Value) -> Result<Value, CallError> {
     if let Ok(trash::NodeCall::TrashVolume { volume, confirmed, no_trash }) =
-        Deserialize::deserialize(&call)
+        stead_sys::json::from_ref(&call)
     {
         let options = volume::host::DeleteOptions { confirmed, no_trash };
         return Box::pin(volume::host::serve_trash(client, *volume, options)).await;

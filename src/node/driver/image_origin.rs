@@ -121,7 +121,7 @@ impl Origin {
 /// Without a valid file, every directory counts as data.
 pub(crate) fn load(volume: &Path) -> Origins {
     let text = crate::container::rootfs::read_in_root(volume, FILE);
-    text.ok().and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
+    text.ok().and_then(|text| stead_sys::json::from_str(&text).ok()).unwrap_or_default()
 }
 
 pub(crate) fn save(volume: &Path, origins: &Origins) -> io::Result<()> {

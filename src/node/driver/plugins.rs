@@ -64,6 +64,9 @@ impl PluginSettings {
 
     /// Reads the settings from a node's attributes.
     pub fn from_attributes(attributes: &BTreeMap<String, String>) -> Self {
-        attributes.get(ATTRIBUTE).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
+        attributes
+            .get(ATTRIBUTE)
+            .and_then(|it| stead_sys::json::from_str(it).ok())
+            .unwrap_or_default()
     }
 }

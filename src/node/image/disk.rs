@@ -405,7 +405,7 @@ fn digest_from_file_name(path: &Path) -> Option<Digest> {
 }
 
 pub(crate) fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> io::Result<T> {
-    Ok(serde_json::from_slice(&fs::read(path)?)?)
+    Ok(stead_sys::json::from_slice(&fs::read(path)?)?)
 }
 
 pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
@@ -419,7 +419,7 @@ fn read_record(path: &Path) -> io::Result<Record> {
 
 /// Returns the record of the image `id`, and its config.
 pub(crate) fn parse_record(id: Option<Digest>, json: &[u8]) -> io::Result<(Record, String)> {
-    let file: ImageFile = serde_json::from_slice(json)?;
+    let file: ImageFile = stead_sys::json::from_slice(json)?;
     if id != Some(Digest::of(file.config.as_bytes())) {
         return Err(io::Error::other("the config digest does not match the file name"));
     }

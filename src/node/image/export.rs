@@ -51,9 +51,9 @@ impl Store {
     /// Describes an image. Reads all of its files.
     pub fn export(&self, image: &Image) -> io::Result<Export> {
         let record: Value =
-            serde_json::from_slice(&std::fs::read(self.inner.disk.image(&image.id))?)?;
+            stead_sys::json::from_slice(&std::fs::read(self.inner.disk.image(&image.id))?)?;
         let mut config: serde_json::Map<String, Value> =
-            serde_json::from_str(record["config"].as_str().unwrap_or_default())?;
+            stead_sys::json::from_str(record["config"].as_str().unwrap_or_default())?;
         let describe = |kind: &str, digest: Digest, size: u64| {
             let kind = format!("application/vnd.oci.image.{kind}");
             json!({ "mediaType": kind, "digest": digest, "size": size })

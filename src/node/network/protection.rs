@@ -34,7 +34,7 @@ impl Protection {
     /// Continues the previous agent's protection. Its filter may have been flushed meanwhile.
     pub(crate) fn load(file: &Path, has_network: impl Fn(&str) -> bool) -> Self {
         let bytes = fs::read(file).unwrap_or_default();
-        let mut found: Self = serde_json::from_slice(&bytes).unwrap_or_default();
+        let mut found: Self = stead_sys::json::from_slice(&bytes).unwrap_or_default();
         found.ports.retain(|id, _| has_network(id));
         found
     }

@@ -33,7 +33,7 @@ impl Sysctls {
     /// Loads the changes recorded by a previous agent.
     pub(crate) fn open(file: PathBuf) -> io::Result<Self> {
         let changes = match std::fs::read(&file) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(io::Error::other)?,
+            Ok(bytes) => stead_sys::json::from_slice(&bytes).map_err(io::Error::other)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeMap::new(),
             Err(error) => return Err(error),
         };

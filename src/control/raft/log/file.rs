@@ -240,11 +240,9 @@ impl LogFile {
         key: &'static str,
         text: Option<String>,
     ) -> Result<Option<T>, LogError> {
-        text.map(|text| serde_json::from_str(&text)).transpose().map_err(|source| LogError::Fact {
-            path: self.path.clone(),
-            key,
-            source,
-        })
+        text.map(|text| stead_sys::json::from_str(&text))
+            .transpose()
+            .map_err(|source| LogError::Fact { path: self.path.clone(), key, source })
     }
 
     /// Runs arbitrary queries and attaches the path to their error.

@@ -175,7 +175,7 @@ impl Keyring {
     ) -> Result<Items, KeyringError> {
         let plaintext = self.root_key(root_key)?.decrypt(&variable_aad(key), &sealed.data);
         plaintext
-            .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+            .and_then(|bytes| stead_sys::json::from_slice(&bytes).ok())
             .ok_or_else(|| KeyringError::Spoilt(format!("variable `{key}`")))
     }
 

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde::Deserialize as _;
 use stead_model::host_volume::{HostVolume, TaskGroupClaim, VolumeState};
 use stead_model::volume_claim::VolumeClaims;
 use stead_model::volume_use::{VolumeUse, needs_own_copies};
@@ -47,7 +46,7 @@ pub(super) fn follow_restore(tx: &mut Transaction<'_>) {
 pub(super) fn follow_row(tx: &mut Transaction<'_>, table: RowTable, key: &str, row: &Row) {
     if table == RECORD_TABLE
         && key.starts_with(HostVolume::PREFIX)
-        && let Ok(volume) = HostVolume::deserialize(&row.value)
+        && let Ok(volume) = stead_sys::json::from_ref::<HostVolume>(&row.value)
     {
         if tx.state.row(table, key).is_some() {
             refresh(tx, &volume);

@@ -93,7 +93,7 @@ pub(super) fn apply(
     let mut timings = BTreeMap::new();
     for task in context.alloc.group().into_iter().flat_map(|group| &group.tasks) {
         let Some(Some((config, details))) = images.get(&task.name) else { continue };
-        let file = job_meta::healthcheck(task).text.map(serde_json::from_str);
+        let file = job_meta::healthcheck(task).text.map(stead_sys::json::from_str);
         let Some(Ok(Overrides { fields, awaited })) = file else { continue };
         let is_own = |check: &ResolvedCheck| check.task == task.name && is_of_container(check);
         let has_test = services.iter().flat_map(|service| &service.checks).any(is_own);

@@ -27,7 +27,7 @@ pub(super) fn is_mixed(alloc: &Allocation) -> bool {
 pub(super) fn is_separated(row: &AllocRow, node: &Node) -> bool {
     is_mixed(&row.alloc)
         && match &row.network {
-            Some(plan) => serde_json::from_value::<NetworkPlan>(plan.clone())
+            Some(plan) => stead_sys::json::from_value::<NetworkPlan>(plan.clone())
                 .is_ok_and(|it| matches!(it.attachment, Attachment::Bridge { .. })),
             None => separates_tasks(&PortPolicy::from_attributes(&node.attributes)),
         }

@@ -100,7 +100,7 @@ struct Registrar<'a> {
 #[expect(clippy::infinite_loop, reason = "the caller cancels it")]
 pub(super) async fn run(client: &ClientContext, remote: &Remote) {
     let stored = std::fs::read(remote.state_dir.join(FILE)).unwrap_or_default();
-    let owned = serde_json::from_slice(&stored).unwrap_or_default();
+    let owned = stead_sys::json::from_slice(&stored).unwrap_or_default();
     let (workloads, reported, tags) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     let mut registrar = Registrar { client, remote, owned, workloads, reported, tags };
     let mut failures = 0_usize;

@@ -49,7 +49,7 @@ impl Crashes {
         let [path, log_path, in_flight_path] =
             ["set-aside.json", "crashes", "rendering"].map(|name| state_dir.join(name));
         let stored = std::fs::read(&path).unwrap_or_default();
-        let stored: Record = serde_json::from_slice(&stored).unwrap_or_default();
+        let stored: Record = stead_sys::json::from_slice(&stored).unwrap_or_default();
         let stored = stored.for_version(env!("CARGO_PKG_VERSION"));
         let aborted = std::fs::read_to_string(&log_path).unwrap_or_default();
         let aborted = aborted.lines().map(str::to_owned).collect();

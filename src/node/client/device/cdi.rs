@@ -66,7 +66,7 @@ pub fn parse(bytes: &[u8]) -> Result<Spec, String> {
         tree.map(|tree| to_json(&tree.root)).map_err(|error| error.to_string())
     };
     let document: Value = if text.trim_start().starts_with('{') {
-        serde_json::from_str(&text).or_else(|error| yaml().map_err(|_| error.to_string()))?
+        stead_sys::json::from_str(&text).or_else(|error| yaml().map_err(|_| error.to_string()))?
     } else {
         yaml()?
     };

@@ -48,7 +48,7 @@ pub(crate) fn store_labels(
 /// Reads the result of [`store_labels`]. Blocks.
 pub(super) fn stored_labels(private: &Path) -> BTreeMap<String, String> {
     let bytes = fs::read(private.join(LABELS_FILE)).unwrap_or_default();
-    serde_json::from_slice(&bytes).unwrap_or_default()
+    stead_sys::json::from_slice(&bytes).unwrap_or_default()
 }
 
 /// Completes the description of a project's task.

@@ -49,7 +49,7 @@ impl GroupLists {
             let mut rows = statement.query([])?;
             while let Some(row) = rows.next()? {
                 let body: String = row.get(1)?;
-                if let Ok(groups) = serde_json::from_slice::<Vec<TaskGroup>>(body.as_bytes()) {
+                if let Ok(groups) = stead_sys::json::from_slice::<Vec<TaskGroup>>(body.as_bytes()) {
                     let job = Arc::new(Job { task_groups: groups.into(), ..Job::default() });
                     lists.insert(row.get(0)?, List { job, users: 0 });
                 }
@@ -61,7 +61,7 @@ impl GroupLists {
     /// Completes the job of a row that was decoded from `body`.
     pub(super) fn complete(&mut self, row: &mut AllocRow, body: &str) {
         let alloc = Arc::make_mut(&mut row.alloc);
-        if let Ok(Reference { groups: key }) = serde_json::from_slice(body.as_bytes())
+        if let Ok(Reference { groups: key }) = stead_sys::json::from_slice(body.as_bytes())
             && let Some((list, job)) = self.lists.get_mut(&key).zip(alloc.job.as_mut())
         {
             Arc::make_mut(job).task_groups.clone_from(&list.job.task_groups);

@@ -27,7 +27,7 @@ fn encode(key: &str, record: &impl Serialize) -> Result<String, JournalError> {
 }
 
 fn decode<T: DeserializeOwned>(kind: &str, key: &str, body: &str) -> Option<T> {
-    serde_json::from_str(body)
+    stead_sys::json::from_str(body)
         .inspect_err(
             |error| tracing::error!(kind, key, %error, "ignoring a corrupt journal record"),
         )

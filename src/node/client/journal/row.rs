@@ -103,7 +103,7 @@ pub struct Recovered {
 
 impl Recovered {
     pub(super) fn add_alloc(&mut self, id: &str, body: &str) {
-        match serde_json::from_slice::<AllocRow>(body.as_bytes()) {
+        match stead_sys::json::from_slice::<AllocRow>(body.as_bytes()) {
             Ok(row) if row.alloc.id.as_str() == id && row.alloc.job.is_some() => {
                 self.allocs.insert(id.into(), (row, BTreeMap::new()));
             }
@@ -121,7 +121,7 @@ impl Recovered {
     /// again.
     pub(super) fn add_task(&mut self, alloc: &str, name: &str, body: &str) {
         if let Some((_, tasks)) = self.allocs.get_mut(alloc)
-            && let Ok(row) = serde_json::from_slice(body.as_bytes())
+            && let Ok(row) = stead_sys::json::from_slice(body.as_bytes())
         {
             tasks.insert(name.to_owned(), row);
         }

@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 pub(crate) use progress::{Progress, Start};
-use serde::Deserialize as _;
 use stead_model::endpoint::Names;
 use stead_model::handover::HandoverPhase;
 use stead_model::{AllocId, Allocation, DeploymentId, container, fixed_address, job_meta, project};
@@ -239,7 +238,7 @@ pub(crate) fn announce(client: &ClientContext, row: &AllocRow, rank: Rank, prese
         return;
     }
     let plan = row.network.as_ref().filter(|_| !row.ended);
-    let plan = plan.and_then(|plan| NetworkPlan::deserialize(plan).ok());
+    let plan = plan.and_then(|plan| stead_sys::json::from_ref::<NetworkPlan>(plan).ok());
     let Some(NetworkPlan { attachment: Attachment::Bridge { v4, .. }, hostname, .. }) = plan else {
         return resolver.set_member(alloc.id.as_str(), None);
     };

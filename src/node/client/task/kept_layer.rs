@@ -167,7 +167,7 @@ pub(super) fn keep_asleep(
 /// Returns the addresses of [`keep_asleep`].
 pub(crate) fn listeners(state: &Path) -> Vec<SocketAddr> {
     let json = std::fs::read(layer::dir(state).join(LISTENERS_FILE)).unwrap_or_default();
-    serde_json::from_slice(&json).unwrap_or_default()
+    stead_sys::json::from_slice(&json).unwrap_or_default()
 }
 
 fn has_slept(state: &Path) -> bool {

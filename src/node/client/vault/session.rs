@@ -56,7 +56,8 @@ impl Session {
             |own: &str, default: &str| if own.is_empty() { default } else { own }.to_owned();
         let client =
             remote.client.in_namespace(&own_or(&block.namespace, remote.client.namespace()));
-        let stored = sink::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let stored =
+            sink::read(&file).ok().and_then(|bytes| stead_sys::json::from_slice(&bytes).ok());
         let stored = stored.filter(|state: &State| state.address == client.address());
         Self {
             role: own_or(&block.role, &remote.settings.default_role),

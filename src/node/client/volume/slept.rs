@@ -75,7 +75,11 @@ impl ClientEndpoint {
                         json => json?,
                     };
                     let (alloc, name) = (Arc::clone(alloc), task.name.clone());
-                    found.push(SleptTask { alloc, name, mounts: serde_json::from_slice(&json)? });
+                    found.push(SleptTask {
+                        alloc,
+                        name,
+                        mounts: stead_sys::json::from_slice(&json)?,
+                    });
                 }
             }
             Ok(found)

@@ -174,7 +174,7 @@ pub fn note_restored(state_dir: &Path, paths: &[PathBuf]) -> std::io::Result<()>
 pub(super) fn record_restored(client: &ClientContext) {
     let file = client.settings.state_dir.join(RESTORED_FILE);
     let Ok(json) = std::fs::read(&file) else { return };
-    for path in serde_json::from_slice::<Vec<PathBuf>>(&json).unwrap_or_default() {
+    for path in stead_sys::json::from_slice::<Vec<PathBuf>>(&json).unwrap_or_default() {
         Writers(client.journal.clone()).import(&path);
     }
     // Otherwise the next agent records them again.

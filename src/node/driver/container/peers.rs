@@ -98,7 +98,7 @@ pub(super) fn share_tmpfs(
 ) -> io::Result<()> {
     let held = File::options().create(true).append(true).open(lock)?;
     held.lock()?;
-    let mut users: Vec<User> = serde_json::from_slice(&fs::read(lock)?).unwrap_or_default();
+    let mut users: Vec<User> = stead_sys::json::from_slice(&fs::read(lock)?).unwrap_or_default();
     let (boot_id, mut source) = (boot_id(), None);
     users.retain(|user| user.boot_id == boot_id && user.mount_point != mount_point);
     users.retain(|user| {

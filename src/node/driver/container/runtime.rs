@@ -95,7 +95,7 @@ pub(super) fn write_config(dir: &Path, mut spec: Spec) -> io::Result<()> {
 }
 
 fn read_config(dir: &Path) -> io::Result<Spec> {
-    Ok(serde_json::from_slice(&fs::read(dir.join(MEMORY_DIR).join("config.json"))?)?)
+    Ok(stead_sys::json::from_slice(&fs::read(dir.join(MEMORY_DIR).join("config.json"))?)?)
 }
 
 /// Returns the paths that libcontainer opens to start the container of `dir`.

@@ -94,7 +94,7 @@ fn read_request(socket: &mut UnixStream) -> io::Result<HelperRequest> {
     socket.read_exact(&mut head)?;
     let mut bytes = vec![0; FrameHeader::parse(head)?.length];
     socket.read_exact(&mut bytes)?;
-    serde_json::from_slice(&bytes).map_err(io::Error::other)
+    stead_sys::json::from_slice(&bytes).map_err(io::Error::other)
 }
 
 /// Returns the running task and the PID of its main process.

@@ -98,7 +98,7 @@ impl Program {
                  directory",
             ));
         }
-        let result = serde_json::from_slice(&line).map_err(io::Error::other)?;
+        let result = stead_sys::json::from_slice(&line).map_err(io::Error::other)?;
         Ok((process, result))
     }
 }

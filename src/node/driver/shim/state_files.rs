@@ -256,7 +256,7 @@ impl StateDir {
 
     pub(crate) fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<T> {
         let bytes = fs::read(self.path(name))?;
-        serde_json::from_slice(&bytes).map_err(io::Error::other)
+        stead_sys::json::from_slice(&bytes).map_err(io::Error::other)
     }
 
     /// Replaces a file atomically, without fsync. The processes it describes do not survive a power

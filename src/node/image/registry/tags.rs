@@ -105,7 +105,7 @@ async fn read_page(
     let link = response.headers().get(LINK).and_then(|link| link.to_str().ok());
     let next = link.and_then(|link| next_query(response.url(), link)).filter(|it| it != query);
     let bytes = source.bytes(response, "tag list", MAX_PAGE_BYTES).await?;
-    let page: Page = serde_json::from_slice(&bytes)
+    let page: Page = stead_sys::json::from_slice(&bytes)
         .map_err(|_| source.invalid_response("the tag list is not valid JSON"))?;
     for tag in page.tags.into_iter().flatten().filter(|tag| is_tag(tag) && keep(tag)) {
         list.kept_bytes += tag.len();

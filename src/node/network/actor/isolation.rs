@@ -133,7 +133,7 @@ impl Actor {
         let stored = std::fs::read(self.other_nodes_file()).unwrap_or_default();
         let state = &mut self.isolation;
         state.memberships = memberships;
-        state.others = serde_json::from_slice(&stored).unwrap_or_default();
+        state.others = stead_sys::json::from_slice(&stored).unwrap_or_default();
         state.members.put_remote(&state.others.members, &state.others.hosts);
         let plans: Vec<_> = self.allocs.values().map(|alloc| alloc.plan.clone()).collect();
         for plan in &plans {

@@ -116,7 +116,7 @@ impl Runtime {
     /// Returns the attachments that were stored since the host booted.
     pub fn copies(&self) -> Vec<Attachment> {
         let paths = std::fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        let read = |path: PathBuf| serde_json::from_slice(&std::fs::read(path).ok()?).ok();
+        let read = |path: PathBuf| stead_sys::json::from_slice(&std::fs::read(path).ok()?).ok();
         let paths = paths.map(|entry| entry.path());
         let paths = paths.filter(|path| stead_sys::text::has_extension(path, &[COPY_EXTENSION]));
         paths.filter_map(read).collect()

@@ -72,7 +72,8 @@ pub fn parse(output: &[u8]) -> Result<Value, String> {
 
 /// Selects the first interface inside the namespace that has an address, or else any address.
 pub fn assigned(result: &Value) -> Result<Assigned, String> {
-    let raw = RawResult::deserialize(result).map_err(|error| message(&error.to_string()))?;
+    let raw = stead_sys::json::from_ref::<RawResult>(result)
+        .map_err(|error| message(&error.to_string()))?;
     let interfaces = raw.interfaces.unwrap_or_default();
     let mut found: Vec<(IpAddr, Option<&str>)> = Vec::new();
     for ip in raw.ips.into_iter().flatten().chain(raw.ip4).chain(raw.ip6) {
@@ -133,7 +134,7 @@ fn message(text: &str) -> String {
 /// Parses the output of VERSION. Returns `None` if it lists no version.
 pub fn supported_versions(output: &[u8]) -> Option<Vec<String>> {
     let info: Value = serde_json::from_slice(output).ok()?;
-    let listed = Vec::<String>::deserialize(info.get("supportedVersions")?).ok()?;
+    let listed = stead_sys::json::from_ref::<Vec<String>>(info.get("supportedVersions")?).ok()?;
     (!listed.is_empty()).then_some(listed)
 }
 

@@ -158,7 +158,7 @@ pub fn recorded(config: &NetworkConfig) -> BTreeMap<String, Assignment> {
 
 pub(crate) fn load(config: &NetworkConfig) -> ledger::Ledger {
     let bytes = std::fs::read(config.endpoints_file()).unwrap_or_default();
-    serde_json::from_slice(&bytes).unwrap_or_default()
+    stead_sys::json::from_slice(&bytes).unwrap_or_default()
 }
 
 /// Does not sync, because the namespaces do not survive a reboot either.

@@ -212,7 +212,7 @@ impl Server {
     }
 
     async fn apply(&self, state: &mut State, json: &str, sockets: Sockets) -> io::Result<()> {
-        let table: ExtendedTable = serde_json::from_str(json)?;
+        let table: ExtendedTable = stead_sys::json::from_str(json)?;
         state.observer.configure_with(&table, &table.extensions.udp);
         self.install(state, table, sockets).await
     }

@@ -88,7 +88,8 @@ impl Credentials {
     }
 
     fn from_items(Items(items): Items) -> Self {
-        let mount_flags = items.get(FLAGS_ITEM).and_then(|json| serde_json::from_str(json).ok());
+        let mount_flags =
+            items.get(FLAGS_ITEM).and_then(|json| stead_sys::json::from_str(json).ok());
         let secrets = items.into_iter().filter_map(|(name, value)| {
             Some((name.strip_prefix(SECRET_PREFIX)?.to_owned(), value))
         });

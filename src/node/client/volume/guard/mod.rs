@@ -197,7 +197,7 @@ pub(crate) async fn record_initial(client: &ClientContext, volumes_dir: &Path) {
     super::writers::record_restored(client);
     let file = client.settings.state_dir.join(RESTORED_FILE);
     if let Ok(json) = std::fs::read(&file) {
-        disks::add(&client.journal, serde_json::from_slice(&json).unwrap_or_default()).await;
+        disks::add(&client.journal, stead_sys::json::from_slice(&json).unwrap_or_default()).await;
         inspect(move || std::fs::remove_file(file)).await;
     }
     disks::record(&client.journal, vec![volumes_dir.to_owned()], false).await;

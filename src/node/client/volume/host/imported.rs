@@ -32,7 +32,7 @@ fn file(state_dir: &Path, namespace: &str) -> PathBuf {
 fn read(file: &Path) -> io::Result<Moved> {
     match fs::read(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Moved::new()),
-        bytes => Ok(serde_json::from_slice(&bytes?)?),
+        bytes => Ok(stead_sys::json::from_slice(&bytes?)?),
     }
 }
 

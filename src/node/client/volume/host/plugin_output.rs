@@ -20,7 +20,7 @@ pub struct Created {
 /// Returns the value of a key in a JSON object. As in Go, keys match in any case.
 fn field(output: &[u8], key: &str) -> Result<Value, String> {
     let text = text::decode(output).map_err(|error| error.to_string())?;
-    let Ok(Value::Object(object)) = serde_json::from_str(&text) else {
+    let Ok(Value::Object(object)) = stead_sys::json::from_str(&text) else {
         return Err(format!(
             "expected one JSON object, but got `{}`; hint: write other output to stderr",
             excerpt(text.trim())

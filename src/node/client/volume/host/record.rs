@@ -147,7 +147,7 @@ pub(super) fn read_manifests(dir: &Path) -> io::Result<Vec<Record>> {
         entries => entries?,
     };
     let read = |path: &Path| -> io::Result<Record> {
-        let mut record: Record = serde_json::from_slice(&fs::read(path)?)?;
+        let mut record: Record = stead_sys::json::from_slice(&fs::read(path)?)?;
         if let Ok(relative) = record.path().strip_prefix(&record.volumes_dir) {
             record.volume.host_path = dir.join(relative).display().to_string();
         }
