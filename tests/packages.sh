@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the missing Debian packages for each purpose: build, image (examples/image.sh), test (the whole suite), vm and vm-arm64 (tests/vm),
 # docker (the full tier), lint (.ci/run), arm64 (cross-compiling on x86-64), bench (the programs that the benchmarks compare with),
-# static and static-arm64 (systemd/build.sh --static), layout (benches/layout), release (systemd/release), repository (only its signing step).
+# static and static-arm64 (systemd/build.sh --static), release (systemd/release), repository (only its signing step).
 set -euo pipefail
 wanted=()
 for what in "$@"; do
@@ -15,7 +15,6 @@ for what in "$@"; do
       knot knot-dnsutils s6 nghttp2-client python3-docker python3-grpcio python3-websockets chromium-headless-shell python3-psycopg2 python3-redis fonts-inter fonts-jetbrains-mono) ;;
     # Debian's package conflicts with Docker's own.
     docker) wanted+=(dnsmasq-base); command -v dockerd >/dev/null || wanted+=(docker.io) ;;
-    layout) wanted+=(busybox-static curl iproute2 python3 umoci util-linux) ;;
     lint) wanted+=(g++ git python3-venv shellcheck) ;;
     arm64) wanted+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross libseccomp-dev:arm64 libgcc-s1:arm64 qemu-user) ;;
     static) wanted+=(libssl-dev libzstd-dev zlib1g-dev) ;;
