@@ -9,6 +9,7 @@ use stead_driver::reach::Storage;
 use stead_ingress::feature::PrivateRoute;
 use stead_model::project;
 use stead_state::State;
+use stead_sys::sort::Order as _;
 use stead_sys::text::escape_controls;
 use stead_view::reach::{AppReach, Item, Kind};
 
@@ -71,7 +72,7 @@ pub(crate) fn build(
     }
     let mut all: Vec<_> =
         apps.iter().map(|(app, own)| of_app(state, scope, &index, app, own)).collect();
-    all.sort_by_key(|app| (app.is_stopped, !app.controls_host()));
+    all.order_by_key(|app| (app.is_stopped, !app.controls_host()));
     all
 }
 

@@ -3,6 +3,7 @@
 
 use serde::de::DeserializeOwned;
 use stead_sys::escape::ShellWord;
+use stead_sys::sort::Order as _;
 
 use crate::RemoteError;
 use crate::payload::Payload;
@@ -44,7 +45,7 @@ impl Staged {
         let is_packaged = exists(&mut shell, PACKAGED_UNIT)?;
         shell.create_dir()?;
         let mut payloads: Vec<&Payload> = payloads.iter().collect();
-        payloads.sort_by_key(|payload| payload.is_package() != is_packaged);
+        payloads.order_by_key(|payload| payload.is_package() != is_packaged);
         let mut problems = Vec::new();
         for payload in payloads {
             match send(&mut shell, payload, &machine) {

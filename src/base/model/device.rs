@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use stead_sys::sort::CollectMap as _;
 
 use super::allocation::Allocation;
 use super::bind_mount::items;
@@ -230,7 +231,7 @@ impl DeviceUse {
 /// Returns the instances of `node` by ID.
 pub fn instances(node: &Node) -> BTreeMap<String, Instance> {
     let all = node.node_resources.devices.iter().flat_map(NodeDevice::parsed_instances);
-    all.map(|instance| (instance.id.clone(), instance)).collect()
+    all.map(|instance| (instance.id.clone(), instance)).collect_map()
 }
 
 /// Returns a device that `a` and `b` cannot use at the same time on `node`.

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stead_sys::sort::CollectMap as _;
+
 use super::allocation::{Allocation, ClientStatus};
 use super::group::TaskGroup;
 use super::job::{Job, JobType};
@@ -148,7 +150,7 @@ pub fn dependencies<'a>(
 /// Returns the group of each task name. If several groups have a name, the first one counts.
 pub fn groups_by_task(job: &Job) -> BTreeMap<&str, &TaskGroup> {
     let groups = job.task_groups.iter().rev();
-    groups.flat_map(|group| group.tasks.iter().map(move |task| (&*task.name, group))).collect()
+    groups.flat_map(|group| group.tasks.iter().map(move |task| (&*task.name, group))).collect_map()
 }
 
 /// Returns the names of the other groups that each group waits for.

@@ -8,6 +8,8 @@
 
 use std::collections::BTreeMap;
 
+use stead_sys::sort::{CollectMap as _, Order as _};
+
 use crate::container::Hold;
 pub use crate::job_meta::{OPTIONAL_META, SKIPPED_META, START_META};
 use crate::{Allocation, Job, Task, TaskState, container, job_meta};
@@ -49,8 +51,8 @@ pub fn has_request(job: &Job, alloc: &Allocation) -> bool {
 /// Requests a start of the job's stopped and created containers, and returns whether it has any.
 pub fn request_all<'a>(job: &mut Job, allocs: impl Iterator<Item = &'a Allocation>) -> bool {
     let mut allocs: Vec<_> = allocs.filter(|it| it.create_index >= job.create_index).collect();
-    allocs.sort_by_key(|alloc| (!alloc.is_terminal(), alloc.create_index));
-    let last: BTreeMap<_, _> = allocs.into_iter().map(|alloc| (&alloc.name, alloc)).collect();
+    allocs.order_by_key(|alloc| (!alloc.is_terminal(), alloc.create_index));
+    let last: BTreeMap<_, _> = allocs.into_iter().map(|alloc| (&alloc.name, alloc)).collect_map();
     let mut runs = BTreeMap::<&str, Vec<String>>::new();
     for alloc in last.into_values().filter(|alloc| container::keeps_containers(alloc)) {
         for (task, state) in &alloc.task_states {

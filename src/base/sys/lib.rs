@@ -31,6 +31,7 @@
 //! - `proxy_env`: the proxy variables of the environment.
 //! - `quota`: size limits of directories.
 //! - `remove_tree`: recursive removal of untrusted directory trees.
+//! - `sort`: sorting that compiles to little code.
 //! - `tasks`: the only code that spawns async tasks; each has a name, an owner and a cancellation
 //!   token.
 //! - `text` and `text_file`: encodings, line endings and control characters of users' text.
@@ -77,6 +78,8 @@ pub mod proxy_env;
 pub mod quota;
 pub mod remove_tree;
 pub mod self_signed;
+#[doc(hidden)]
+pub mod sort;
 pub mod task_socket;
 pub mod tasks;
 pub mod text;

@@ -3,6 +3,7 @@
 
 use stead_model::gauge::{Gauge, Labels};
 use stead_sys::metrics::Series;
+use stead_sys::sort::{CollectMap as _, Order as _};
 
 /// Settings of `/v1/metrics`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +38,7 @@ impl Telemetry {
         for gauge in &mut gauges {
             gauge.labels.extend(self.host.clone().map(|host| ("host", host)));
         }
-        gauges.sort_by_key(|gauge| gauge.name);
+        gauges.order_by_key(|gauge| gauge.name);
         gauges
     }
 
@@ -45,7 +46,8 @@ impl Telemetry {
     pub(crate) fn apply_to_series(&self, series: Vec<Series>) -> Vec<(Series, Labels)> {
         let label = |series: Series| {
             let own = series.labels.iter().map(|(name, value)| (*name, (*value).to_owned()));
-            let labels: Labels = own.chain(self.host.clone().map(|host| ("host", host))).collect();
+            let labels: Labels =
+                own.chain(self.host.clone().map(|host| ("host", host))).collect_map();
             (series, labels)
         };
         series.into_iter().filter(|series| self.is_allowed(series.name)).map(label).collect()

@@ -10,6 +10,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use stead_sys::sort::Order as _;
+
 /// Round trips per lease. One heartbeat is in flight at a time, so the newest acknowledged one can
 /// be two round trips and an interval old.
 pub(crate) const LEASE_ROUND_TRIPS: u32 = 4;
@@ -63,7 +65,7 @@ impl Latency {
         let samples = self.peers.entry(peer).or_default();
         if sent >= samples.last {
             (samples.last, samples.is_voter) = (now, is_voter);
-            samples.slowest.sort_by_key(|peak| peak.get(now));
+            samples.slowest.order_by_key(|peak| peak.get(now));
         }
         samples.slowest[0].raise(now.saturating_sub(sent), now);
     }

@@ -7,6 +7,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::ForwardReason;
 use openraft::{ChangeMembers, Instant as _};
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::CollectMap as _;
 
 use super::leadership::Peer;
 use super::net::SnapshotProgress;
@@ -168,5 +169,5 @@ pub(crate) fn progress(raft: &Openraft, snapshots: &SnapshotProgress) -> BTreeMa
             let index = matching.as_ref().map(|entry| entry.index);
             (*id, Progress { index, silence: last_contact(id), rows: snapshots.get(*id) })
         })
-        .collect()
+        .collect_map()
 }

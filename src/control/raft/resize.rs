@@ -14,6 +14,8 @@
 
 use std::collections::BTreeSet;
 
+use stead_sys::sort::Order as _;
+
 /// Entries that a server may lag and still count as caught up. The log keeps growing during the
 /// check.
 const MAX_LAG_ENTRIES: u64 = 256;
@@ -95,7 +97,7 @@ pub fn next(servers: &[ServerStatus], is_changing: bool, to: usize) -> Step {
     // Prefer the leader, which stays, and then the current voters.
     let mut fit: Vec<&ServerStatus> =
         servers.iter().filter(|server| server.obstacle().is_none()).collect();
-    fit.sort_by_key(|server| (!server.is_leader, !server.is_voter, server.id));
+    fit.order_by_key(|server| (!server.is_leader, !server.is_voter, server.id));
     let voters = servers.iter().filter(|server| server.is_voter).count();
     let fit_voters = fit.iter().filter(|server| server.is_voter).count();
     // A lost voter keeps its vote until it returns or is replaced. Until then the cluster tolerates

@@ -14,6 +14,7 @@ use stead_model::{Index, Manifest, StoredRow, Timestamp};
 use stead_state::records::{RECORD_TABLE, REMOVALS, REMOVED_NODES};
 use stead_state::restore::RestoreChunk;
 use stead_state::{Operation, RestoreStep, State, Table};
+use stead_sys::sort::Order as _;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Server, ServerError};
@@ -86,7 +87,7 @@ impl Server {
                 decrypted.push(stored(Table::Nodes, node.id.as_str(), &node)?);
             }
         }
-        decrypted.sort_unstable_by(|a, b| row_key(a).cmp(&row_key(b)));
+        decrypted.order_by(|a, b| row_key(a).cmp(&row_key(b)));
         let is_own = self.state().cluster_id() == Some(manifest.cluster_id.as_str());
         if is_own {
             moved_data::check(self, &state)?;

@@ -12,6 +12,7 @@ use stead_model::{
 use stead_scheduler::Outcome;
 use stead_state::{FirstPlan, Operation, Reply};
 use stead_sys::metrics::{self, Timer};
+use stead_sys::sort::Order as _;
 use stead_sys::tasks::CancellationToken;
 use tokio::sync::mpsc;
 
@@ -199,7 +200,7 @@ fn preemption_evals(plan: &Plan, eval: &Evaluation) -> Vec<Evaluation> {
         .flatten()
         .map(|alloc| (alloc.job_key(), alloc.job.clone()))
         .collect();
-    jobs.sort_by(|a, b| a.0.cmp(&b.0));
+    jobs.order_by(|a, b| a.0.cmp(&b.0));
     jobs.dedup_by(|a, b| a.0 == b.0);
     let follow = |(key, job): (JobKey, Option<Arc<Job>>)| Evaluation {
         id: EvalId::from(stead_sys::ids::uuid()),

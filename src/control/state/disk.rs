@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _, Transaction, params};
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::CollectMap as _;
 
 use super::key::{RowKey, Table};
 use super::row::RowError;
@@ -319,7 +320,7 @@ fn put_indexes(
 ) -> rusqlite::Result<()> {
     put_meta(transaction, "index", &state.index().to_string())?;
     let tables: BTreeMap<&str, u64> =
-        Table::ALL.into_iter().map(|table| (table.name(), state.table_index(table))).collect();
+        Table::ALL.into_iter().map(|table| (table.name(), state.table_index(table))).collect_map();
     // Serializing a map of strings to numbers cannot fail.
     let tables = serde_json::to_string(&tables).unwrap_or_default();
     put_meta(transaction, "table_indexes", &tables)?;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde::Serialize;
+use stead_sys::sort::Order as _;
 
 use crate::details::{Details, Document};
 use crate::error::unless_lost;
@@ -68,7 +69,7 @@ impl Catalog {
                 None => catalog.unreadable.push(id.to_owned()),
             }
         }
-        catalog.backups.sort_by_key(|backup| std::cmp::Reverse((backup.started, backup.index)));
+        catalog.backups.order_by_key(|backup| std::cmp::Reverse((backup.started, backup.index)));
         crate::compat::restore_shrunken(&mut catalog.backups, &mut catalog.details);
         catalog.follow_repairs(&listing.snapshots);
         catalog.find_images(&listing.snapshots);

@@ -14,6 +14,7 @@ use stead_model::node::NodeStatus;
 use stead_model::volume_claim::VolumeClaim;
 use stead_model::{Constraint, Job, JobKey, JobType, Node, NodeId, TaskGroup};
 use stead_state::State;
+use stead_sys::sort::Order as _;
 
 use crate::local::uses::{self, Source};
 use crate::manifest::Item;
@@ -57,14 +58,14 @@ fn instances(state: &State, key: &JobKey, item: &Item) -> BTreeMap<Instance, Nod
         found.insert(Instance { job: key.clone(), group: group.to_owned(), index }, node.clone());
     };
     let mut allocs: Vec<_> = state.allocs_by_job(key).collect();
-    allocs.sort_by_key(|alloc| alloc.create_index);
+    allocs.order_by_key(|alloc| alloc.create_index);
     // Later sources take precedence. A stopped job that was moved has only its claims.
     for alloc in &allocs {
         add(&alloc.task_group, alloc.index().unwrap_or_default(), &alloc.node_id);
     }
     let mut claims = state.volume_claims(key).0.claims;
     claims.retain(|claim| !claim.released && !claim.node_id.is_empty());
-    claims.sort_by_key(|claim| (claim.volume == VolumeClaim::MOVED, claim.alloc_index));
+    claims.order_by_key(|claim| (claim.volume == VolumeClaim::MOVED, claim.alloc_index));
     for claim in &claims {
         add(&claim.group, claim.instance, &claim.node_id);
     }

@@ -15,6 +15,7 @@ use stead_api::decode::from_value;
 use stead_api_client::{Ignored, views};
 use stead_sys::error;
 use stead_sys::http_client::{HttpClientConfig, TlsVerify};
+use stead_sys::sort::Order as _;
 use stead_sys::text::{escape_controls, excerpt};
 use url::Url;
 
@@ -111,7 +112,7 @@ impl Api {
         let query = [("label_selector", selector.as_str())];
         let mut servers = self.list::<Server>("servers", &query).await?;
         servers.retain(|server| group.contains(server));
-        servers.sort_by_key(|server| server.id);
+        servers.order_by_key(|server| server.id);
         servers.dedup_by_key(|server| server.id);
         Ok(servers)
     }

@@ -10,6 +10,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use stead_api_client::{Call, v1};
 use stead_model::Index;
+use stead_sys::sort::CollectMap as _;
 
 use crate::api::{self, Method, Reader, Result, Transport};
 use crate::source::nomad::Variable;
@@ -59,7 +60,7 @@ impl Ledger {
         let entries: Vec<_> = self.entries.iter().filter(|_| self.is_modified).collect();
         for (number, chunk) in entries.chunks(ENTRIES_PER_VARIABLE).enumerate() {
             let items: BTreeMap<_, _> =
-                chunk.iter().map(|(key, index)| (key.as_str(), index.to_string())).collect();
+                chunk.iter().map(|(key, index)| (key.as_str(), index.to_string())).collect_map();
             let body = json!({ "Items": items }).to_string();
             api::write(stead, Method::Put, &self.variable(number).target(), body.into()).await?;
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use stead_api_client::v1;
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::Order as _;
 use stead_view::{Described, Namespace};
 
 use super::client::Client;
@@ -94,7 +95,7 @@ pub(super) fn descriptions_table(mut items: Vec<Described>) -> String {
     if items.is_empty() {
         return "No namespaces found".to_owned();
     }
-    items.sort_by(|a, b| a.name.cmp(&b.name));
+    items.order_by(|a, b| a.name.cmp(&b.name));
     let mut rows = vec![row(["Name", "Description"])];
     rows.extend(items.iter().map(|item| row([&item.name, &item.description])));
     table(&rows)

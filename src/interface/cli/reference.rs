@@ -5,6 +5,7 @@
 use std::fmt::Write as _;
 
 use clap::{Arg, Command};
+use stead_sys::sort::Order as _;
 
 use super::compat;
 
@@ -20,7 +21,7 @@ pub(super) fn built_program() -> Command {
 /// Returns `program` and all its subcommands, depth first, each with its full path.
 fn all_commands(program: &Command) -> Vec<(String, &Command)> {
     let mut subcommands: Vec<&Command> = program.get_subcommands().collect();
-    subcommands.sort_by_key(|command| command.get_name());
+    subcommands.order_by_key(|command| command.get_name());
     let name = program.get_name();
     let nested = subcommands.into_iter().flat_map(all_commands);
     let nested = nested.map(|(path, command)| (format!("{name} {path}"), command));
@@ -94,7 +95,7 @@ fn description(command: &Command) -> String {
 fn command_table(parent: &Command, path: &str) -> String {
     let mut commands: Vec<&Command> =
         parent.get_subcommands().filter(|command| !command.is_hide_set()).collect();
-    commands.sort_by_key(|command| command.get_name());
+    commands.order_by_key(|command| command.get_name());
     let mut table = "| Command | Description |\n|---|---|\n".to_owned();
     for command in commands {
         let (name, about) = (command.get_name(), escape(&about(command)));

@@ -9,6 +9,8 @@
 use std::collections::BTreeMap;
 use std::str::CharIndices;
 
+use stead_sys::sort::Order as _;
+
 /// Maximum length of a file, in bytes.
 const MAX_BYTES: usize = 6 << 20;
 /// Maximum number of secrets that are searched for.
@@ -60,7 +62,7 @@ fn find_secrets<'a>(text: &str, secrets: &[&'a str]) -> BTreeMap<usize, &'a str>
     };
     let mut secrets: Vec<&str> = secrets.filter(is_at_risk).take(MAX_SECRETS).collect();
     // The longest secret at an offset wins.
-    secrets.sort_by_key(|secret| secret.len());
+    secrets.order_by_key(|secret| secret.len());
     let mut found = BTreeMap::new();
     for secret in secrets {
         found.extend(text.match_indices(secret).map(|(at, _)| (at, secret)));

@@ -10,6 +10,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use stead_model::{AllocId, Allocation, ClientStatus, JobKey, Timestamp};
+use stead_sys::sort::Order as _;
 
 /// A terminal allocation whose files are on this node.
 #[derive(Debug, Clone)]
@@ -46,7 +47,7 @@ pub(crate) fn evictions(mut runs: Vec<Run>, limit: usize, is_disk_full: bool) ->
     if excess == 0 {
         return Vec::new();
     }
-    runs.sort_by_key(|run| run.ended_at);
+    runs.order_by_key(|run| run.ended_at);
     let (failed, successful): (Vec<&Run>, Vec<&Run>) = runs.iter().partition(|run| run.has_failed);
     let mut newer: BTreeMap<&JobKey, usize> = BTreeMap::new();
     let mut ranked: Vec<(usize, &Run)> = Vec::new();
@@ -55,7 +56,7 @@ pub(crate) fn evictions(mut runs: Vec<Run>, limit: usize, is_disk_full: bool) ->
         ranked.push((*count, run));
         *count += 1;
     }
-    ranked.sort_by_key(|(newer, run)| (Reverse(*newer), run.ended_at));
+    ranked.order_by_key(|(newer, run)| (Reverse(*newer), run.ended_at));
     let failed: Vec<&Run> = ranked.into_iter().map(|(_, run)| run).collect();
     let (surplus, protected) = failed.split_at(failed.len().saturating_sub(limit - limit / 5));
     let order = surplus.iter().chain(&successful).chain(protected);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use stead_driver::Drivers;
 use stead_model::Node;
+use stead_sys::sort::CollectMap as _;
 
 use super::config::ClientConfig;
 use super::fingerprint::{self, Fingerprint};
@@ -108,7 +109,7 @@ fn build_node(
         .names()
         .into_iter()
         .filter_map(|name| Some((name.to_owned(), drivers.get(name).ok()?.fingerprint())))
-        .collect();
+        .collect_map();
     let mut node = node::node(config, identity, found, &drivers, context::now());
     node.attributes.extend(attributes);
     super::cni::describe(config, &mut node);

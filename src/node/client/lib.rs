@@ -123,6 +123,7 @@ use stead_image::Store;
 use stead_model::Node;
 use stead_network::ipam::Subnet6;
 use stead_network::{NetworkError, NetworkPlan};
+use stead_sys::sort::Order as _;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use template::alloc_refs::AllocRefs;
 use tokio::sync::{Notify, mpsc, watch};
@@ -465,7 +466,7 @@ fn networks(
     };
     let mut rows: Vec<&AllocRow> = recovered.allocs.values().map(|(row, _)| row).collect();
     // A port that two plans list belongs to the newer allocation, which has taken it over.
-    rows.sort_by_key(|row| row.alloc.create_index);
+    rows.order_by_key(|row| row.alloc.create_index);
     rows.retain(|row| !row.ended && !row.doomed);
     let mut plans = rows.iter().copied().filter_map(plan).collect();
     let allocs = rows.iter().map(|row| network::with_node_addresses(Arc::clone(&row.alloc), node));

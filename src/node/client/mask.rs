@@ -15,6 +15,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use stead_model::bind_mount::items;
 use stead_model::project::COMMAND_KEYS;
 use stead_model::{AllocId, Allocation, Task, credential};
+use stead_sys::sort::Order as _;
 
 const MASK: &str = "<redacted>";
 /// A shorter secret matches by chance, and is not masked.
@@ -219,7 +220,7 @@ fn replace(text: &str, mut ranges: Vec<Range<usize>>) -> Cow<'_, str> {
     if ranges.is_empty() {
         return text.into();
     }
-    ranges.sort_by_key(|range| range.start);
+    ranges.order_by_key(|range| range.start);
     let (mut masked, mut end) = (String::new(), 0);
     for range in ranges {
         if range.start >= end {

@@ -8,6 +8,7 @@ use std::path::Path;
 use stead_model::meta;
 use stead_model::node::MetaChange;
 use stead_sys::fs;
+use stead_sys::sort::CollectMap as _;
 
 const FILE: &str = "meta.json";
 
@@ -57,7 +58,7 @@ impl Metadata {
     /// Returns the values that were set at run time.
     pub fn dynamic(&self) -> BTreeMap<&str, &str> {
         let set = |(key, value)| Some((String::as_str(key), Option::as_deref(value)?));
-        self.changed.iter().filter_map(set).collect()
+        self.changed.iter().filter_map(set).collect_map()
     }
 
     /// Returns the effective metadata.

@@ -11,6 +11,7 @@ use stead_model::node::{
     NodeReservedResources, NodeResources,
 };
 use stead_model::{NetworkResource, Node, NodeStatus, Timestamp};
+use stead_sys::sort::CollectMap as _;
 
 use super::config::ClientConfig;
 use super::fingerprint::{Fingerprint, Interface};
@@ -240,7 +241,7 @@ fn volumes(found: &Fingerprint) -> BTreeMap<String, HostVolumeInfo> {
         };
         (name.clone(), info)
     };
-    found.host_volumes.iter().map(info).collect()
+    found.host_volumes.iter().map(info).collect_map()
 }
 
 fn networks(config: &ClientConfig) -> BTreeMap<String, HostNetworkInfo> {
@@ -253,5 +254,5 @@ fn networks(config: &ClientConfig) -> BTreeMap<String, HostNetworkInfo> {
         };
         (name.clone(), info)
     };
-    config.host_networks.iter().map(info).collect()
+    config.host_networks.iter().map(info).collect_map()
 }

@@ -12,6 +12,7 @@ use stead_model::{AllocId, Allocation, ServiceKey, ServiceRegistration};
 use stead_network::interim_dns::Bridge;
 use stead_network::types::Protocol;
 use stead_network::{dns, etc_files, port_owner};
+use stead_sys::sort::CollectMap as _;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 
 use super::affiliation::Affiliation;
@@ -219,7 +220,7 @@ impl Resolver {
     /// catalog. `bridge` is `None` if no task uses it. Returns `None` if no name would be missed.
     pub(crate) async fn snapshot(&self, bridge: Option<Bridge>) -> Option<Snapshot> {
         let known = self.inner.namespaces.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let namespaces: BTreeMap<IpAddr, String> = known.into_iter().collect();
+        let namespaces: BTreeMap<IpAddr, String> = known.into_iter().collect_map();
         let bridge = bridge.filter(|_| !namespaces.is_empty());
         let queried = self.inner.cache.queries().into_iter().filter_map(|query| match query {
             WatchQuery::Services { namespace } => Some(namespace),
@@ -228,7 +229,7 @@ impl Resolver {
         let wanted: BTreeSet<String> = namespaces.values().cloned().chain(queried).collect();
         let wanted = wanted.into_iter().filter(|_| bridge.is_some());
         let services = join_all(wanted.map(|one| self.inner.services(one))).await;
-        let services: BTreeMap<_, _> = services.into_iter().flatten().collect();
+        let services: BTreeMap<_, _> = services.into_iter().flatten().collect_map();
         let (domain, port) = (self.domain.as_str().to_owned(), self.port);
         let has_services = services.values().any(|services| !services.is_empty());
         let aliases = self.inner.aliases.lock().unwrap_or_else(PoisonError::into_inner).clone();

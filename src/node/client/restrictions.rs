@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use stead_model::{Job, Nanos, Node, Task, docker_socket, duration, project};
+use stead_sys::sort::CollectMap as _;
 
 use crate::config::ClientConfig;
 
@@ -60,5 +61,5 @@ pub fn attributes(config: &ClientConfig) -> BTreeMap<String, String> {
         (docker_socket::NODE_ATTRIBUTE, config.docker_api.iter().map(|_| "true").collect()),
     ];
     let set = attributes.into_iter().filter(|(_, value)| !value.is_empty());
-    set.map(|(name, value)| (name.to_owned(), value)).collect()
+    set.map(|(name, value)| (name.to_owned(), value)).collect_map()
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use stead_model::csi::REDACTED;
 use stead_model::volume_call::CallError;
+use stead_sys::sort::Order as _;
 use stead_sys::text;
 use tonic::{Code, Status};
 
@@ -88,7 +89,7 @@ pub(crate) fn clean(message: &str, hidden: &[&str]) -> String {
     let mut hidden: Vec<&str> =
         hidden.iter().copied().filter(|secret| secret.len() >= MIN_SECRET_BYTES).collect();
     // One secret may contain another.
-    hidden.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+    hidden.order_by_key(|secret| std::cmp::Reverse(secret.len()));
     let redact = |message: String, secret: &&str| message.replace(secret, REDACTED);
     let redacted = hidden.iter().fold(message.to_owned(), redact);
     let line = redacted.split_whitespace().collect::<Vec<_>>().join(" ");

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use serde_json::{Map, Value, json};
 use stead_model::Timestamp;
+use stead_sys::sort::Order as _;
 
 use crate::error::ApiError;
 use crate::filters::Filters;
@@ -53,7 +54,7 @@ pub(crate) fn list(all: &[Listed], query: &Query, now: i64) -> Result<Value, Api
         .filter(|one| since.is_none_or(|time| one.spec.created > time))
         .filter(|one| passes(one, &filters))
         .collect();
-    shown.sort_by_key(|one| Reverse(one.spec.created));
+    shown.order_by_key(|one| Reverse(one.spec.created));
     shown.truncate(limit.unwrap_or(usize::MAX));
     Ok(shown.into_iter().map(|one| summary(one, Timestamp(now))).collect())
 }

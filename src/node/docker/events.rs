@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use stead_model::Timestamp;
+use stead_sys::sort::Order as _;
 
 use crate::error::ApiError;
 use crate::filters::Filters;
@@ -68,7 +69,7 @@ impl Subscription {
             let events = exit.chain([Action::Destroy]).map(|action| Event { time: now, action });
             found.extend(events.map(|event| (now, event, &*removed.spec)));
         }
-        found.sort_by_key(|(time, ..)| *time);
+        found.order_by_key(|(time, ..)| *time);
         let shown = found.into_iter().filter(|(_, event, spec)| self.passes(*event, spec));
         let messages = shown.map(|(_, event, spec)| encode(event, spec)).collect();
         self.known = Some(containers.into_iter().map(|one| (one.spec.id.clone(), one)).collect());

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 use stead_model::bind_mount::items;
 use stead_model::{Task, grant};
+use stead_sys::sort::CollectMap as _;
 
 use super::container::caps;
 use super::plugins::PluginSettings;
@@ -118,7 +119,7 @@ impl Drivers {
             .into_iter()
             .chain(self.shared.plugins.attribute())
             .chain([(grant::NODE_ATTRIBUTE.to_owned(), "true".to_owned())])
-            .collect()
+            .collect_map()
     }
 }
 
@@ -178,7 +179,10 @@ impl Settings {
             (PIDS_LIMIT, self.pids_limit.map(|limit| limit.to_string())),
             (DENIED_USERS, list(&self.denied_users)),
         ];
-        attributes.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+        attributes
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+            .collect_map()
     }
 
     /// Reads the restrictions from a node's attributes. Returns `None` for a node of 0.1.0, which

@@ -5,6 +5,8 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use stead_sys::sort::Order as _;
+
 /// Location of the cache.
 pub const PATH: &str = "/etc/ld.so.cache";
 
@@ -77,7 +79,7 @@ pub fn encode(mut entries: Vec<Entry>, added: &[Entry]) -> Vec<u8> {
     entries.retain(|old| added.iter().all(|new| (&new.name, new.flags) != (&old.name, old.flags)));
     entries.extend_from_slice(added);
     // The loader does a binary search.
-    entries.sort_by_cached_key(|entry| std::cmp::Reverse((sort_key(&entry.name), entry.flags)));
+    entries.order_by_cached_key(|entry| std::cmp::Reverse((sort_key(&entry.name), entry.flags)));
     let size = |size: usize| u32::try_from(size).unwrap_or(u32::MAX).to_le_bytes();
     let strings_at = HEADER_BYTES + ENTRY_BYTES * entries.len();
     let (mut table, mut strings) = (Vec::new(), Vec::new());

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use stead_sys::sort::CollectMap as _;
 
 use super::config::ImageConfig;
 use super::digest::Digest;
@@ -102,7 +103,7 @@ impl Inventory {
 
     /// Returns the names to store, including those of collected images.
     pub(crate) fn names(&self) -> BTreeMap<String, Target> {
-        self.collected.iter().chain(&self.names).map(|(name, it)| (name.clone(), *it)).collect()
+        self.collected.iter().chain(&self.names).map(|(name, it)| (name.clone(), *it)).collect_map()
     }
 
     /// Returns the last target of a name, whose image may have been collected.

@@ -11,6 +11,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
+use stead_sys::sort::Order as _;
 use stead_sys::user_namespace::overlay_opaque_xattr;
 
 /// Maximum number of directories that are restored per image. Others keep the defaults.
@@ -38,7 +39,7 @@ pub(crate) fn plan(layers: &[LayerDirs]) -> Plan {
     let candidates: BTreeSet<&PathBuf> =
         layers.iter().skip(1).flat_map(|layer| &layer.implicit).collect();
     let mut candidates: Vec<&PathBuf> = candidates.into_iter().collect();
-    candidates.sort_by_key(|path| path.components().count());
+    candidates.order_by_key(|path| path.components().count());
     for path in candidates.into_iter().take(MAX_IMPLICIT_DIRS) {
         let Some(Found { attributes, is_inherited: true }) = find(layers, path) else { continue };
         if (attributes.mode() & 0o7777, attributes.uid(), attributes.gid()) == (DEFAULT_MODE, 0, 0)

@@ -5,6 +5,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
+use stead_sys::sort::Order as _;
+
 use super::types::Protocol;
 
 /// A process that has bound a port.
@@ -65,7 +67,7 @@ pub fn find(protocol: Protocol, address: IpAddr, port: u16) -> PortOwnerInfo {
         }));
     }
     // A listener always conflicts and other sockets only sometimes, so try listeners first.
-    inodes.sort_by_key(|row| !row.listens);
+    inodes.order_by_key(|row| !row.listens);
     let found = inodes.iter().find_map(|row| process_with(row.inode));
     found.map_or(PortOwnerInfo::Unseen, PortOwnerInfo::Process)
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use stead_model::trash::TrashEntry;
 use stead_sys::quota;
+use stead_sys::sort::Order as _;
 
 use crate::mounted::Mounted;
 use crate::{Claim, Record, Trash, disk};
@@ -107,7 +108,7 @@ impl Trash {
         let (mut all, mounted) = (self.list(), Mounted::read());
         all.retain(|it| it.held_by.is_empty() && disk::is_same(it.parent(), dir));
         all.retain(|it| self.worth(it) <= limit && mounted.check(it).is_ok());
-        all.sort_by_cached_key(|it| self.worth(it));
+        all.order_by_cached_key(|it| self.worth(it));
         all
     }
 

@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use stead_model::host_volume::HostVolume;
 use stead_model::trash::TrashEntry;
 use stead_sys::fs::write_atomic;
+use stead_sys::sort::Order as _;
 use tokio::sync::Notify;
 
 pub use self::evict::Worth;
@@ -195,7 +196,7 @@ impl Trash {
     fn select(&self, matches: impl Fn(&Record) -> bool) -> Vec<Record> {
         let mut found: Vec<Record> =
             self.state().records.values().filter(|it| matches(it)).cloned().collect();
-        found.sort_by_key(|record| (record.entry.created, record.sequence));
+        found.order_by_key(|record| (record.entry.created, record.sequence));
         found
     }
 

@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use stead_compose::catalog::{Header, Listing};
+use stead_sys::sort::Order as _;
 use stead_sys::text::excerpt;
 
 pub(crate) const MAX_ENTRIES: usize = 5_000;
@@ -150,7 +151,7 @@ pub(crate) fn search(apps: &mut Vec<Listing>, query: &str) {
                 .to_lowercase();
         words.iter().all(|word| text.contains(word))
     });
-    apps.sort_by_cached_key(|app| {
+    apps.order_by_cached_key(|app| {
         let name = app.name.to_lowercase();
         !words.iter().any(|word| name.contains(word))
     });

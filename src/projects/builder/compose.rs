@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 use stead_compose::Project;
 use stead_compose::project::{FileContent, Key, Service};
 use stead_image::Platform;
+use stead_sys::sort::CollectMap as _;
 
 use crate::{BuildError, Dockerfile, Secret, Switch, Target};
 
@@ -228,7 +229,8 @@ fn options(project: &Project, service: &Service) -> BTreeMap<String, String> {
         ("label:com.docker.compose.service", service.name.clone()),
     ];
     let plain = plain.into_iter().filter(|(_, value)| !value.is_empty());
-    let mut options: BTreeMap<_, _> = plain.map(|(key, value)| (key.to_owned(), value)).collect();
+    let mut options: BTreeMap<_, _> =
+        plain.map(|(key, value)| (key.to_owned(), value)).collect_map();
     for (key, prefix) in [("args", "build-arg"), ("labels", "label")] {
         let entries = build.get(key).text_map().into_iter();
         options.extend(

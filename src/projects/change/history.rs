@@ -14,6 +14,7 @@ use stead_plan::point::{Image, Point};
 use stead_project::draft::Session;
 use stead_project::{Record, points};
 use stead_sys::error::Error;
+use stead_sys::sort::Order as _;
 use stead_view::{TrashEntry, short_image};
 
 use crate::code::NODE_TIMEOUT;
@@ -126,7 +127,7 @@ fn of_job(session: &Session) -> NodeApiResult<Vec<Event>> {
     all.retain(|job| {
         !job.stop && job.task_groups.iter().all(|it| !it.meta.contains_key(PAUSED_META))
     });
-    all.sort_by_key(|job| std::cmp::Reverse(job.version));
+    all.order_by_key(|job| std::cmp::Reverse(job.version));
     let events = all.iter().map(|job| Event {
         version: Some(job.version),
         time: job.submit_time.0 / NANOS_PER_SECOND,
@@ -167,7 +168,7 @@ pub(crate) async fn backups(session: &Session) -> Vec<Event> {
             });
         }
     }
-    events.sort_by_key(|it| std::cmp::Reverse(it.time));
+    events.order_by_key(|it| std::cmp::Reverse(it.time));
     events
 }
 

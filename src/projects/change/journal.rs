@@ -22,6 +22,7 @@ use stead_plan::risk::Origin;
 use stead_state::records::RECORD_TOPIC;
 use stead_state::{Table, Topic};
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::Order as _;
 
 use crate::Proposal;
 
@@ -195,7 +196,7 @@ impl Journal {
 pub(crate) fn paths(store: &Store, prefix: &str) -> Vec<String> {
     let state = store.0.state();
     let mut all: Vec<_> = state.variables_by_prefix(MAINTENANCE_NAMESPACE, prefix).collect();
-    all.sort_by_key(|it| it.metadata.modify_index);
+    all.order_by_key(|it| it.metadata.modify_index);
     all.iter().map(|it| it.metadata.key.path.to_string()).collect()
 }
 
@@ -221,7 +222,7 @@ pub(crate) fn latest(store: &Store, key: &JobKey) -> NodeApiResult<Vec<Journal>>
     // A journal is deleted after its result is written, so this order misses no change.
     let mut all: Vec<_> = running(store, key)?.into_iter().map(|it| it.shown(store)).collect();
     all.extend(of_job(store, RESULTS, key)?);
-    all.sort_by_key(|it| std::cmp::Reverse(it.progress.started));
+    all.order_by_key(|it| std::cmp::Reverse(it.progress.started));
     all.dedup_by(|one, other| one.progress.id == other.progress.id);
     Ok(all)
 }

@@ -5,6 +5,7 @@ use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::JobKey;
 use stead_plan::point::Point;
+use stead_sys::sort::Order as _;
 
 const PREFIX: &str = "changes/points/";
 /// As many as a project has versions. A point outlasts its data, so that no later one is mistaken
@@ -28,7 +29,7 @@ pub fn all(store: &Store) -> NodeApiResult<Vec<Point>> {
 /// Returns the points of an app, oldest first.
 pub fn of(store: &Store, key: &JobKey) -> NodeApiResult<Vec<Point>> {
     let mut all: Vec<Point> = store.list(&path(key, ""))?.into_values().collect();
-    all.sort_by_key(|it| (it.create_index, it.version, it.time));
+    all.order_by_key(|it| (it.create_index, it.version, it.time));
     Ok(all)
 }
 

@@ -22,6 +22,7 @@ use stead_model::project::{RECORD_HEAD, RECORDS_PREFIX, is_project, record_prefi
 use stead_model::{Job, JobKey, VariableKey};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::{CollectMap as _, Order as _};
 
 use crate::fingerprint::{fingerprint, matches};
 use crate::variables::{self, Managed};
@@ -184,7 +185,7 @@ pub(crate) fn keys(state: &State) -> BTreeMap<JobKey, u64> {
         let is_head = matches!(parts.next()?, RECORD_HEAD | DELETED);
         is_head.then(|| (JobKey::new(namespace, name), sealed.metadata.modify_index))
     })
-    .collect()
+    .collect_map()
 }
 
 fn unnumbered(author: &str, note: &str) -> Version {
@@ -399,7 +400,7 @@ impl Record {
         }
         self.state = self.store.0.state();
         // A head goes before its blobs.
-        unused.sort_by_key(|rest| rest.contains('/'));
+        unused.order_by_key(|rest| rest.contains('/'));
         for rest in unused {
             self.store.delete(&format!("{prefix}{rest}")).await?;
         }

@@ -10,6 +10,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::{Items, Job, VariableKey};
 use stead_server::PutVariable;
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::CollectMap as _;
 
 use crate::Record;
 
@@ -55,7 +56,7 @@ pub(crate) fn expected(job: &Job) -> BTreeMap<String, String> {
     let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
     tasks
         .filter_map(|task| Some((task.meta.get(DIGEST_META)?.clone(), task.name.clone())))
-        .collect()
+        .collect_map()
 }
 
 /// Like [`expected`], without the digests of the `stored` variables.

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use stead_model::Nanos;
+use stead_sys::sort::CollectMap as _;
 use url::Url;
 
 use super::error::Result;
@@ -211,7 +212,7 @@ fn plugins(settings: &Settings, kind: &str) -> BTreeMap<String, Plugin> {
         let driver = settings.text_or(None, &format!("{path}.driver"), &label);
         (label, Plugin { driver, config: settings.strings_below(&format!("{path}.config")) })
     };
-    settings.blocks(&format!("autoscaler.{kind}")).into_iter().map(plugin).collect()
+    settings.blocks(&format!("autoscaler.{kind}")).into_iter().map(plugin).collect_map()
 }
 
 #[cfg(test)]

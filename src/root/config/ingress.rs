@@ -11,6 +11,7 @@ use stead_routes::middleware::parse::{self, Definition, MAX_CHAIN_DEPTH, MAX_STE
 use stead_routes::options::Options;
 use stead_routes::settings::{EntryKind, Traefik, UiHost, WEB, WEBSECURE};
 use stead_routes::table::{AccessLog, EntryPoint};
+use stead_sys::sort::Order as _;
 
 use super::error::Result;
 use super::ingress_udp::is_udp;
@@ -97,7 +98,7 @@ fn entry_points(s: &Settings, ingress: &mut Ingress) -> Result<()> {
         });
     }
     let all = &mut ingress.entry_points;
-    all.sort_by_key(|it| (it.name != WEB, it.name != WEBSECURE));
+    all.order_by_key(|it| (it.name != WEB, it.name != WEBSECURE));
     if all.len() > MAX_ENTRY_POINTS {
         return Err(
             s.invalid("ingress.entry_point", &format!("more than {MAX_ENTRY_POINTS} blocks"))

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde_json::{Map, Value};
 use stead_model::Nanos;
 use stead_sys::address;
+use stead_sys::sort::CollectMap as _;
 
 use super::error::{ConfigError, Result};
 use super::lenient;
@@ -230,7 +231,7 @@ impl Settings {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             Some((rest.to_owned(), text))
         });
-        below.collect()
+        below.collect_map()
     }
 
     /// Returns the `plugin.<name>.config` object of each plugin.

@@ -3,6 +3,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
+use stead_sys::sort::Order as _;
 
 use crate::names;
 use crate::stored::{Certificate, Failure, Progress, Source, Stored};
@@ -87,7 +88,7 @@ impl Stored {
         let waiting = waiting.map(|progress| self.summary(&progress.name, None, now));
         let stored = self.certificates().map(|it| self.summary(&it.name, Some(it), now));
         let mut summaries: Vec<_> = stored.chain(waiting).collect();
-        summaries.sort_by(|a, b| a.name.cmp(&b.name));
+        summaries.order_by(|a, b| a.name.cmp(&b.name));
         summaries
     }
 

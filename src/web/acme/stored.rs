@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use stead_routes::acme_settings::ChallengeKind;
 use stead_routes::table::{Challenge, KeyPair};
+use stead_sys::sort::Order as _;
 
 /// The items of a variable.
 pub type Items = BTreeMap<String, String>;
@@ -342,7 +343,7 @@ impl Stored {
         };
         let mut served: Vec<_> = self.certificates().filter(|it| !is_replaced(it)).collect();
         // A renewed certificate may list its names in another order, and then has another record.
-        served.sort_by_key(|it| {
+        served.order_by_key(|it| {
             let own_expiry = (it.source == Source::Own).then_some(it.not_after);
             (it.not_after <= now, Reverse(own_expiry))
         });

@@ -24,6 +24,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
+use stead_sys::sort::CollectMap as _;
 use stead_sys::timeline::Timeline;
 use stead_view::AlertEntry;
 
@@ -234,7 +235,7 @@ impl Ledger {
     /// Makes `findings` the only problems of `events`.
     pub fn observe(&mut self, events: &[Event], findings: Vec<Finding>, now: i64) {
         let key = |it: Finding| ((it.alert.event, it.alert.subject.clone()), it);
-        let found: BTreeMap<_, _> = findings.into_iter().map(key).collect();
+        let found: BTreeMap<_, _> = findings.into_iter().map(key).collect_map();
         let is_gone = |key: &(Event, String)| events.contains(&key.0) && !found.contains_key(key);
         self.pending.retain(|key, _| !is_gone(key));
         self.clear(|alert| is_gone(&(alert.event, alert.subject.clone())), now);

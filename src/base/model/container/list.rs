@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
+use stead_sys::sort::{CollectMap as _, Order as _};
 
 use super::record::CREATED;
 use super::{Hold, Hook, PAUSED, REMOVED, Record, UNPAUSED};
@@ -170,9 +171,9 @@ impl Container {
 /// Returns the containers of `job`, by service and replica. `allocs` are the job's allocations.
 pub fn list<'a>(job: &Job, allocs: impl Iterator<Item = &'a Allocation>) -> Vec<Container> {
     let mut allocs: Vec<_> = allocs.filter(|it| it.create_index >= job.create_index).collect();
-    allocs.sort_by_key(|alloc| alloc.create_index);
-    let newest: BTreeMap<_, _> = allocs.iter().map(|alloc| (&alloc.name, &alloc.id)).collect();
-    let groups: BTreeMap<_, _> = job.task_groups.iter().map(|it| (&it.name, it)).collect();
+    allocs.order_by_key(|alloc| alloc.create_index);
+    let newest: BTreeMap<_, _> = allocs.iter().map(|alloc| (&alloc.name, &alloc.id)).collect_map();
+    let groups: BTreeMap<_, _> = job.task_groups.iter().map(|it| (&it.name, it)).collect_map();
     let mut containers = Vec::new();
     for alloc in &allocs {
         let current = groups.get(&alloc.task_group).copied();
@@ -187,7 +188,7 @@ pub fn list<'a>(job: &Job, allocs: impl Iterator<Item = &'a Allocation>) -> Vec<
         let Some(group) = group else { continue };
         containers.extend(group.tasks.iter().map(|task| describe(job, alloc, group, task)));
     }
-    containers.sort_by(|a, b| (&a.service, a.replica).cmp(&(&b.service, b.replica)));
+    containers.order_by(|a, b| (&a.service, a.replica).cmp(&(&b.service, b.replica)));
     containers
 }
 
@@ -276,7 +277,7 @@ pub fn labels(job: &Job, task: &Task, replica: u64, written: &[Value]) -> BTreeM
     let written = written.filter_map(|(key, it)| Some((key.clone(), it.as_str()?.to_owned())));
     written
         .chain(compose.map(|(key, value)| (format!("com.docker.compose.{key}"), value)))
-        .collect()
+        .collect_map()
 }
 
 fn exit_code(event: &TaskEvent) -> i64 {

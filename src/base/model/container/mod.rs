@@ -20,6 +20,7 @@ mod record;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use stead_sys::sort::CollectMap as _;
 
 pub use self::list::{Container, Event, Health, State, id, labels, list};
 pub use self::record::{Hook, Record, push_event};
@@ -192,7 +193,7 @@ pub fn initial_states<'a>(
         let paused = if is_created { Hold::Created } else { inherited? }.as_str().to_owned();
         Some((task.name.clone(), TaskState { paused, ..TaskState::default() }))
     };
-    group.tasks.iter().filter_map(state).collect()
+    group.tasks.iter().filter_map(state).collect_map()
 }
 
 /// Returns the container behind a service of the group, whose name is `PROJECT-TASK[-PORT]`.

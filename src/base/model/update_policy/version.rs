@@ -12,6 +12,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use semver::VersionReq;
+use stead_sys::sort::Order as _;
 
 /// A first number with more extra digits than this is a date or a build number.
 const MAX_EXTRA_DIGITS: u32 = 1;
@@ -194,7 +195,7 @@ pub fn successors<'a>(current: &str, tags: &'a [String], follow: &Follow) -> Vec
     let mut allowed: Vec<_> = parsed
         .filter(|(tag, _)| tag.is_successor_of(&current) && follow.allows(&current, tag))
         .collect();
-    allowed.sort_by(|(a, _), (b, _)| a.rank().cmp(&b.rank()));
+    allowed.order_by(|(a, _), (b, _)| a.rank().cmp(&b.rank()));
     allowed.into_iter().rev().map(|(_, text)| text).collect()
 }
 

@@ -15,6 +15,7 @@ use stead_model::{Index, NOMAD_VERSION, Timestamp};
 use stead_state::RowTable;
 use stead_sys::clock;
 use stead_sys::error::{Error, ErrorKind};
+use stead_sys::sort::Order as _;
 use stead_sys::text::excerpt;
 
 use super::records::Mark;
@@ -32,7 +33,7 @@ impl Federation {
             region.servers.iter().filter(|it| !alive.iter().any(|other| other.id == it.id));
         let failed = failed.map(|server| (server.clone(), false));
         let mut all: Vec<_> = failed.chain(alive.iter().map(|it| (it.clone(), true))).collect();
-        all.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
+        all.order_by(|(a, _), (b, _)| a.name.cmp(&b.name));
         all
     }
 

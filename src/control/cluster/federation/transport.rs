@@ -12,6 +12,7 @@ use stead_http::middleware::forward::{ForwardError, is_idempotent};
 use stead_http::region_api::NO_PATH;
 use stead_http::{Body, Hop};
 use stead_sys::error::{self, ErrorKind};
+use stead_sys::sort::Order as _;
 
 use super::{Federation, decode};
 use crate::pki::region_trust;
@@ -84,7 +85,7 @@ impl Federation {
             }
         }
         let failed = lock(&self.links).get(name).and_then(|link| link.failed.clone());
-        addresses.sort_by_key(|address| Some(address) == failed.as_ref());
+        addresses.order_by_key(|address| Some(address) == failed.as_ref());
         addresses
     }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use stead_raft::{Member, RaftHandle};
 use stead_sys::ids;
+use stead_sys::sort::CollectMap as _;
 
 use super::bootstrap_expect::{BootstrapState, DiscoveredPeers, PeerHello};
 use super::protocol::{HELLO_PATH, LIVENESS_TIMEOUT, RPC_TIMEOUT, identify};
@@ -44,7 +45,7 @@ impl LocalServer {
 
     /// Returns the addresses in the Raft membership, by server ID.
     pub(super) fn member_addresses(&self) -> BTreeMap<u64, String> {
-        self.raft.members().into_iter().map(|it| (it.id, it.member.address)).collect()
+        self.raft.members().into_iter().map(|it| (it.id, it.member.address)).collect_map()
     }
 
     pub(super) fn discovered(&self) -> MutexGuard<'_, DiscoveredPeers> {

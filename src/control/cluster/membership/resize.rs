@@ -14,6 +14,7 @@ use stead_http::node_api::NodeApiError;
 use stead_raft::resize::{self, ServerStatus, Step};
 use stead_raft::{Member, MemberChange, MemberStatus, Role};
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::CollectMap as _;
 
 use super::local_server::LocalServer;
 use super::server_health::{HealthReport, probe_with_peers, problem};
@@ -115,7 +116,7 @@ impl Resizer {
         let raft = &self.local.raft;
         let members = raft.members();
         let all: BTreeMap<u64, Member> =
-            members.iter().map(|status| (status.id, status.member.clone())).collect();
+            members.iter().map(|status| (status.id, status.member.clone())).collect_map();
         let probes = members.iter().map(|status| async {
             if status.is_leader {
                 Ok(None)

@@ -19,6 +19,7 @@ use stead_model::{
 use stead_scheduler::reschedule;
 use stead_server::{Server, ServerError, Workload};
 use stead_state::{RowKey, State, Table, Topic};
+use stead_sys::sort::Order as _;
 
 /// Maximum time a query blocks.
 const MAX_WAIT: Duration = Duration::from_mins(5);
@@ -144,7 +145,7 @@ pub async fn placed_services(
             query.concerns(it) && (!it.is_client_terminal() || (is_retried(it) && is_wanted(it)))
         };
         let mut placed: Vec<_> = state.allocs().filter(|it| is_placed(it)).collect();
-        placed.sort_by_key(|it| is_last_resort(it));
+        placed.order_by_key(|it| is_last_resort(it));
         let mut provided = BTreeSet::new();
         for (alloc, host) in
             placed.into_iter().filter_map(|it| Some((it, state.node(&it.node_id)?)))
@@ -170,8 +171,8 @@ pub async fn placed_services(
                 found.consul.extend(stead_server::consul::entries_without_checks(&resolved, host));
             }
         }
-        found.native.sort_by(|a, b| a.id.cmp(&b.id));
-        found.consul.sort_by(|a, b| a.service.id.cmp(&b.service.id));
+        found.native.order_by(|a, b| a.id.cmp(&b.id));
+        found.consul.order_by(|a, b| a.service.id.cmp(&b.service.id));
         let is_complete = !awaits_address || !provided.is_empty();
         (if is_complete && known.as_ref() != Some(&found) { 2 } else { 1 }, found)
     };

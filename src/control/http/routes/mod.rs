@@ -18,6 +18,7 @@ mod route;
 mod table;
 
 use axum::http::Method;
+use stead_sys::sort::Order as _;
 
 pub(crate) use call::{BufferedHandler, Call, Handler, Upload, UploadHandler};
 use pattern::Params;
@@ -53,7 +54,7 @@ impl Table {
     pub(crate) fn new(features: &[FeatureRoute]) -> Self {
         let mut rows: Vec<_> = features.iter().enumerate().map(Route::of_feature).collect();
         // The rows of one pattern must be adjacent, even if they belong to two features.
-        rows.sort_by_cached_key(|row| features.iter().position(|it| it.path == row.path));
+        rows.order_by_cached_key(|row| features.iter().position(|it| it.path == row.path));
         Self { features: rows }
     }
 

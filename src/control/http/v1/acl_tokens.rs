@@ -10,6 +10,7 @@ use stead_model::reason::Refusal;
 use stead_model::{Index, Timestamp};
 use stead_state::{AclChange, RowKey, State, Table, Topic};
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::Order as _;
 use stead_sys::{clock, ids};
 
 use super::acl::{acl_error, apply_change};
@@ -95,7 +96,7 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
             token.accessor_id.starts_with(&prefix) && (token.global || !only_global)
         });
         let mut tokens: Vec<_> = tokens.collect();
-        tokens.sort_by_key(|token| (token.create_index, &token.accessor_id));
+        tokens.order_by_key(|token| (token.create_index, &token.accessor_id));
         let rows = tokens.into_iter().map(|token| {
             let mut stub = token_view(state, token);
             for secret in ["SecretID", "ExpirationTTL"] {

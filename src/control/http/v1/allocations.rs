@@ -7,6 +7,7 @@ use stead_model::allocation::DesiredTransition;
 use stead_model::{AllocId, Allocation};
 use stead_state::{RowKey, State, Table, Topic};
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::Order as _;
 
 use super::redaction;
 use super::view::{self, AllocStubOptions};
@@ -86,7 +87,7 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
         let allocs =
             state.allocs_by_prefix(&prefix).filter(|a| query.includes_namespace(&a.namespace));
         let mut found: Vec<_> = allocs.collect();
-        found.sort_by(|a, b| (a.create_index, &a.id).cmp(&(b.create_index, &b.id)));
+        found.order_by(|a, b| (a.create_index, &a.id).cmp(&(b.create_index, &b.id)));
         let rows = found
             .into_iter()
             .map(|alloc| (format!("{}.{}", alloc.create_index, alloc.id), Arc::clone(alloc)));

@@ -8,6 +8,7 @@ use serde_json::json;
 use stead_model::{Deployment, DeploymentId};
 use stead_server::{DeploymentChanged, SetAllocHealth};
 use stead_state::{RowKey, State, Table, Topic};
+use stead_sys::sort::Order as _;
 
 use super::allocations::{check_id, check_prefix, stubs};
 use super::view::{self, AllocStubOptions};
@@ -46,7 +47,7 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
         let found =
             state.deployments_by_prefix(&prefix).filter(|d| query.includes_namespace(&d.namespace));
         let mut found: Vec<_> = found.collect();
-        found.sort_by(|a, b| (a.create_index, &a.id).cmp(&(b.create_index, &b.id)));
+        found.order_by(|a, b| (a.create_index, &a.id).cmp(&(b.create_index, &b.id)));
         let rows =
             found.into_iter().map(|d| (format!("{}.{}", d.create_index, d.id), Arc::clone(d)));
         (state.table_index(Table::Deployments), rows.collect())

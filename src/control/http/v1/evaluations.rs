@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_model::{EvalId, Evaluation};
 use stead_state::{RowKey, State, Table, Topic};
+use stead_sys::sort::Order as _;
 
 use super::allocations::{check_id, check_prefix, stubs};
 use super::view::{self, AllocStubOptions};
@@ -66,7 +67,7 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
             .filter(|e| query.includes_namespace(&e.namespace) && selection.matches(e))
             .collect();
         // One Raft entry can create several evaluations, so the creation time breaks ties.
-        found.sort_by_key(|e| (e.create_index, e.create_time, e.id.clone()));
+        found.order_by_key(|e| (e.create_index, e.create_time, e.id.clone()));
         let rows =
             found.into_iter().map(|e| (format!("{}.{}", e.create_index, e.id), Arc::clone(e)));
         (state.table_index(Table::Evals), rows.collect())

@@ -13,6 +13,7 @@ use stead_model::acl::Permission;
 use stead_model::acl::rules::VariableCapability;
 use stead_state::{RowTable, State};
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::Order as _;
 use stead_sys::tasks::cpu_bound;
 
 use super::crud::read_permission;
@@ -100,7 +101,7 @@ fn scan(
             let allocs = state.allocs().filter(|alloc| query.includes_namespace(&alloc.namespace));
             // IDs are random, so their order would let finished allocations use up the limit.
             let mut allocs: Vec<_> = allocs.collect();
-            allocs.sort_by_key(|alloc| (alloc.is_terminal(), Reverse(alloc.create_index)));
+            allocs.order_by_key(|alloc| (alloc.is_terminal(), Reverse(alloc.create_index)));
             first(allocs.into_iter(), limit, |alloc| {
                 matches.add(context, &alloc.name, &[alloc.namespace.as_str(), alloc.id.as_str()]);
             })

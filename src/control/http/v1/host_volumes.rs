@@ -10,6 +10,7 @@ use stead_server::{DeleteHostVolume, HostVolumeAction, HostVolumeDeleted};
 use stead_state::State;
 use stead_state::records::RECORD_TOPIC;
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::Order as _;
 
 use super::csi_volumes;
 use super::view::{self, AllocStubOptions};
@@ -70,7 +71,7 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> HandlerResult {
         let volumes = visible(state, query).filter(is_selected);
         let keyed = volumes.map(|volume| (page_key(&volume.namespace, &volume.id), volume));
         let mut rows: Vec<_> = keyed.collect();
-        rows.sort_by(|a, b| a.0.cmp(&b.0));
+        rows.order_by(|a, b| a.0.cmp(&b.0));
         (state.records_index(), rows)
     };
     let filter_view = |volume: &HostVolume| {
@@ -219,7 +220,7 @@ pub(crate) async fn claims(cx: &Context, query: &Query) -> HandlerResult {
         let claims = state.task_group_claims(query.namespace()).filter(is_selected);
         let keyed = claims.map(|one| (page_key(&one.namespace, &one.id), view::value(&one)));
         let mut rows: Vec<_> = keyed.collect();
-        rows.sort_by(|a, b| a.0.cmp(&b.0));
+        rows.order_by(|a, b| a.0.cmp(&b.0));
         (state.records_index(), rows)
     })
     .await

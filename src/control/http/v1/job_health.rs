@@ -17,6 +17,7 @@ use stead_model::service::CheckStatus;
 use stead_model::{Allocation, Evaluation, Job, JobType, Nanos, Timestamp, container, job_alias};
 use stead_state::{State, Table, Topic};
 use stead_sys::clock;
+use stead_sys::sort::{CollectMap as _, Order as _};
 
 use super::view;
 use crate::blocking_query;
@@ -71,7 +72,7 @@ fn row(state: &State, job: &Job, now: Timestamp) -> Value {
     if job.is_parent() {
         let key = job.key();
         let mut runs: Vec<_> = state.children(&key).collect();
-        runs.sort_by_key(|run| Reverse(run.create_index));
+        runs.order_by_key(|run| Reverse(run.create_index));
         row["Runs"] = runs.iter().take(MAX_RUNS).map(|child| run(state, child, now)).collect();
         row["ActiveRuns"] = json!(runs.iter().filter(|run| run.status != JobStatus::Dead).count());
         row["LastLaunch"] = json!(state.last_launch(&key).0.max(0));
@@ -101,7 +102,7 @@ fn run(state: &State, job: &Job, now: Timestamp) -> Value {
     }
     let nodes: BTreeSet<_> = current.iter().map(|alloc| &alloc.node_id).collect();
     let running = current.iter().filter(|alloc| alloc.client_status == ClientStatus::Running);
-    let samples: BTreeMap<_, _> = running.map(|alloc| (&alloc.task_group, *alloc)).collect();
+    let samples: BTreeMap<_, _> = running.map(|alloc| (&alloc.task_group, *alloc)).collect_map();
     let samples: Vec<&Allocation> = samples.into_values().take(MAX_ITEMS).collect();
     let mut row = json!({
         "ID": job.id,
@@ -203,7 +204,7 @@ fn suspects(state: &State, job: &Job, allocs: &[&Allocation], now: Timestamp) ->
         allocs.iter().copied().partition(|alloc| is_current(alloc, job));
     current.retain(|alloc| is_suspect(alloc));
     current
-        .sort_by_key(|alloc| Reverse((has_failed(alloc), is_failing(alloc), alloc.modify_index)));
+        .order_by_key(|alloc| Reverse((has_failed(alloc), is_failing(alloc), alloc.modify_index)));
     current.truncate(MAX_SUSPECTS - 1);
     let last_failed =
         replaced.into_iter().filter(|alloc| has_failed(alloc)).max_by_key(|it| it.create_index);
@@ -258,7 +259,7 @@ fn deployment(state: &State, job: &Job) -> Value {
     let key = job.key();
     let own = state.deployments_by_job(&key).filter(|it| it.job_create_index == job.create_index);
     let mut own: Vec<_> = own.collect();
-    own.sort_by_key(|deployment| Reverse(deployment.create_index));
+    own.order_by_key(|deployment| Reverse(deployment.create_index));
     let latest = own.first().filter(|latest| {
         latest.is_active()
             || (latest.status == DeploymentStatus::Failed && latest.job_version == job.version)
@@ -278,7 +279,7 @@ fn add_scheduling(row: &mut Value, state: &State, job: &Job) {
         row["SetAside"] = json!(shorten(cause));
     }
     if let Some(eval) = failure {
-        let groups: BTreeMap<_, _> = eval.failed_tg_allocs.iter().take(MAX_ITEMS).collect();
+        let groups: BTreeMap<_, _> = eval.failed_tg_allocs.iter().take(MAX_ITEMS).collect_map();
         row["FailedTGAllocs"] = view::value(&groups);
     }
 }

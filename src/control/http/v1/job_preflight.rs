@@ -14,6 +14,7 @@ use axum::http::Request;
 use stead_api::admission::{self, Warnings};
 use stead_model::acl::{Capability, Permission};
 use stead_model::{ClientStatus, Job, Node, NodeId, NodeStatus, TaskGroup, docker_socket, project};
+use stead_sys::sort::CollectMap as _;
 use stead_sys::tasks::blocking;
 use tokio::sync::Semaphore;
 
@@ -77,7 +78,7 @@ async fn host_warnings(cx: &Context, job: &Job, checks: Vec<HostCheck>) -> Vec<S
         });
     }
     let lacking: BTreeMap<NodeId, Vec<HostResource>> =
-        futures::future::join_all(responses).await.into_iter().flatten().collect();
+        futures::future::join_all(responses).await.into_iter().flatten().collect_map();
     let mut warnings = Vec::new();
     for HostCheck { nodes, resource, warning } in checks {
         let lacks = |node: &Node| lacking.get(&node.id).map(|all| all.contains(&resource));

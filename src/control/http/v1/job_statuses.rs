@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_model::{Allocation, Job, JobKey};
 use stead_state::{State, Table, Topic};
+use stead_sys::sort::Order as _;
 
 use crate::context::Context;
 use crate::error::HttpError;
@@ -70,7 +71,7 @@ pub(crate) async fn statuses(
             }
         };
         let mut jobs: Vec<_> = state.jobs().filter(|job| is_match(job)).collect();
-        jobs.sort_by(|a, b| (a.modify_index, &a.id).cmp(&(b.modify_index, &b.id)));
+        jobs.order_by(|a, b| (a.modify_index, &a.id).cmp(&(b.modify_index, &b.id)));
         let rows = jobs
             .into_iter()
             .map(|job| (format!("{}.{}", job.modify_index, job.id), row(state, job)));

@@ -12,6 +12,7 @@ use stead_model::{Job, JobKey};
 use stead_server::RegisterJob;
 use stead_state::{RowKey, State, Table, Topic};
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::{CollectMap as _, Order as _};
 
 use super::jobs::max_index;
 use super::{job_submission, job_write, redaction};
@@ -159,8 +160,8 @@ pub(crate) async fn revert(
 fn resume(job: &mut Job, state: &State) {
     let key = job.key();
     let mut allocs: Vec<_> = state.allocs_by_job(&key).collect();
-    allocs.sort_by_key(|alloc| alloc.create_index);
-    let last: BTreeMap<_, _> = allocs.into_iter().map(|alloc| (&alloc.name, alloc)).collect();
+    allocs.order_by_key(|alloc| alloc.create_index);
+    let last: BTreeMap<_, _> = allocs.into_iter().map(|alloc| (&alloc.name, alloc)).collect_map();
     for group in &mut job.task_groups {
         let own = last.values().filter(|alloc| alloc.task_group == group.name);
         let ids: Vec<&str> = own.map(|alloc| alloc.id.as_str()).collect();

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 use stead_model::{AllocId, Allocation, JobKey, ServiceKey, ServiceRegistration};
 use stead_state::{RowKey, State, Table, Topic};
+use stead_sys::sort::Order as _;
 
 use super::{redaction, view};
 use crate::context::Context;
@@ -112,7 +113,7 @@ fn registrations(query: &Query, alloc: &Allocation) -> impl Iterator<Item = Serv
 fn rows(found: impl Iterator<Item = ServiceRegistration>) -> Vec<(String, ServiceRegistration)> {
     let mut rows: Vec<_> =
         found.map(|service| (format!("{}.{}", service.namespace, service.id), service)).collect();
-    rows.sort_by(|(a, _), (b, _)| a.cmp(b));
+    rows.order_by(|(a, _), (b, _)| a.cmp(b));
     rows
 }
 
@@ -167,7 +168,7 @@ impl Choice {
     }
 
     fn select(&self, mut services: Vec<ServiceRegistration>) -> Vec<ServiceRegistration> {
-        services.sort_by_cached_key(|service| service.priority(self.key.as_bytes()));
+        services.order_by_cached_key(|service| service.priority(self.key.as_bytes()));
         services.truncate(self.count);
         services
     }

@@ -15,6 +15,7 @@ use stead_model::exposure::is_public;
 use stead_model::{Node, NodeStatus, Timestamp};
 use stead_raft::MemberStatus;
 use stead_state::State;
+use stead_sys::sort::{CollectMap as _, Order as _};
 
 use super::{Caller, DEFAULT_DATACENTER, external_nodes, instance};
 
@@ -92,7 +93,7 @@ impl<'a> Catalog<'a> {
         let mut catalog = Self { state, caller, hosts: BTreeMap::new(), datacenter, next_expiry };
         // A reinstalled host registers again under its name. The live and newest node wins.
         let mut nodes: Vec<&Node> = state.nodes().map(|node| &**node).collect();
-        nodes.sort_by_key(|node| (node.status == NodeStatus::Ready, node.create_index));
+        nodes.order_by_key(|node| (node.status == NodeStatus::Ready, node.create_index));
         for node in nodes {
             catalog.add_client(node);
         }
@@ -164,7 +165,7 @@ impl<'a> Catalog<'a> {
         for ServiceEntry { service, .. } in self.entries(None) {
             names.entry(service.service).or_default().extend(service.tags);
         }
-        names.into_iter().map(|(name, tags)| (name, tags.into_iter().collect())).collect()
+        names.into_iter().map(|(name, tags)| (name, tags.into_iter().collect())).collect_map()
     }
 
     /// Returns all checks. Unlike in Consul, an instance without checks has a passing one here:
@@ -186,7 +187,7 @@ impl<'a> Catalog<'a> {
             }
             all.extend(checks);
         }
-        all.sort_by(|a, b| (&a.node, &a.check_id).cmp(&(&b.node, &b.check_id)));
+        all.order_by(|a, b| (&a.node, &a.check_id).cmp(&(&b.node, &b.check_id)));
         all
     }
 
@@ -201,7 +202,7 @@ impl<'a> Catalog<'a> {
                 entries.push(host.entry(service.clone(), own.cloned().collect()));
             }
         }
-        entries.sort_by(|a, b| (&a.node.node, &a.service.id).cmp(&(&b.node.node, &b.service.id)));
+        entries.order_by(|a, b| (&a.node.node, &a.service.id).cmp(&(&b.node.node, &b.service.id)));
         entries
     }
 

@@ -7,6 +7,7 @@ use serde_json::Value;
 use stead_model::task::WorkloadIdentity;
 use stead_model::vault::Block;
 use stead_model::{Allocation, Node};
+use stead_sys::sort::CollectMap as _;
 
 use crate::secrets::implicit_acl;
 
@@ -31,7 +32,7 @@ pub(super) fn extra_claims(
             let lookup = |name: &str| value(name, alloc, task, node);
             Some((name.clone(), interpolate(text.as_str()?, lookup)))
         })
-        .collect()
+        .collect_map()
 }
 
 fn is_free(name: &str) -> bool {
@@ -60,7 +61,7 @@ pub(super) fn vault_claims(
     configured
         .map(|(name, text)| (name.clone(), interpolate(text, lookup)))
         .chain(own.map(|(name, value)| (name.to_owned(), value.clone())))
-        .collect()
+        .collect_map()
 }
 
 /// Replaces each `${name}` in `text`. Unknown names become empty.

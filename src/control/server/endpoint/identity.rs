@@ -12,6 +12,7 @@ use stead_model::{
     AllocId, Allocation, Index, NodeId, RootKeyState, Timestamp, VariableKey, vault,
 };
 use stead_state::{RowTable, State, Table};
+use stead_sys::sort::Order as _;
 
 use super::rsa_keys::{lacks_rsa_key, stored_rsa_key};
 use super::{claims, consul_identity};
@@ -227,7 +228,7 @@ impl Server {
         let index = state.table_index(Table::RootKeys);
         let keys = self.with_keyring(move |keyring| {
             let mut root_keys: Vec<_> = state.root_keys().collect();
-            root_keys.sort_by_key(|key| (key.state != RootKeyState::Active, key.create_index));
+            root_keys.order_by_key(|key| (key.state != RootKeyState::Active, key.create_index));
             let mut keys = Vec::new();
             for root_key in root_keys {
                 if !lacks_rsa_key(&state, root_key) {

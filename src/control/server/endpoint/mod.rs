@@ -36,6 +36,7 @@ use std::sync::Arc;
 
 use stead_model::{EvalId, EvalTrigger, Evaluation, Job, JobKey, NodeId, Timestamp};
 use stead_state::State;
+use stead_sys::sort::CollectMap as _;
 
 use super::{Server, now};
 
@@ -65,7 +66,7 @@ impl Server {
                 let job = state.job(&key).or(alloc.job.as_ref())?;
                 Some((key, Arc::clone(job)))
             })
-            .collect();
+            .collect_map();
         let is_system = |job: &&Arc<Job>| {
             matches!(job.kind, stead_model::JobType::System | stead_model::JobType::Sysbatch)
                 && !job.is_stopped()

@@ -10,6 +10,7 @@ use stead_model::acl::login::OneTimeToken;
 use stead_model::acl::{AclToken, Secret};
 use stead_model::{Index, Nanos, Timestamp};
 use stead_sys::ids;
+use stead_sys::sort::Order as _;
 
 use crate::{Server, ServerError, now};
 
@@ -44,7 +45,7 @@ impl Server {
         let index = self.put_record(&record_key(&secret), &token, None).await?;
         let mut own: Vec<_> = self.state().records::<OneTimeToken>("").collect();
         own.retain(|stored| stored.value.accessor_id == accessor_id);
-        own.sort_by_key(|stored| Reverse(stored.modify_index));
+        own.order_by_key(|stored| Reverse(stored.modify_index));
         for stored in own.iter().skip(MAX_PER_TOKEN) {
             self.delete_one_time_token(&stored.key).await?;
         }

@@ -11,6 +11,7 @@ use stead_model::{
 };
 use stead_state::records::Record as _;
 use stead_state::{AclChange, Operation, Reply, RowTable, State};
+use stead_sys::sort::CollectMap as _;
 
 /// The notifications that an applied command causes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -66,7 +67,8 @@ impl PendingTriggers {
         }
         if volumes {
             let ready = state.nodes().filter(|node| node.is_ready());
-            let classes: BTreeMap<_, _> = ready.map(|one| (&one.computed_class, &one.id)).collect();
+            let classes: BTreeMap<_, _> =
+                ready.map(|one| (&one.computed_class, &one.id)).collect_map();
             triggers.gained.extend(classes.into_values().cloned());
         }
         for (id, status) in allocs {

@@ -12,6 +12,7 @@ use stead_model::{
     AllocId, Allocation, ClientStatus, DesiredStatus, Job, JobKey, Node, NodeId, NodeStatus, Plan,
     PlanResult,
 };
+use stead_sys::sort::CollectMap as _;
 
 use super::transaction::Transaction;
 use super::{deployment, evaluation, host_volume, status, summary, volume_claim};
@@ -84,7 +85,7 @@ fn reject_all(plan: &Plan) -> PlanResult {
     let nodes = parts.into_iter().flat_map(|part| part.keys());
     let reason = "the evaluation was already processed";
     let mut rejected_nodes: BTreeMap<_, _> =
-        nodes.map(|node| (node.clone(), reason.to_owned())).collect();
+        nodes.map(|node| (node.clone(), reason.to_owned())).collect_map();
     if rejected_nodes.is_empty() {
         // A plan with only deployment changes has no nodes, but its worker must still see the
         // rejection.

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 use stead_model::group::ScalingPolicy;
 use stead_model::reason::Refusal;
 use stead_model::{Evaluation, Job, JobKey};
+use stead_sys::sort::CollectMap as _;
 
 use super::transaction::Transaction;
 use super::{deployment, evaluation, job, status};
@@ -151,7 +152,7 @@ fn each_policy(job: &Job) -> impl Iterator<Item = &ScalingPolicy> {
 
 /// Returns a job's policies by ID.
 fn policies(job: &Job) -> BTreeMap<String, ScalingPolicy> {
-    each_policy(job).map(|policy| (policy.id.clone(), policy.clone())).collect()
+    each_policy(job).map(|policy| (policy.id.clone(), policy.clone())).collect_map()
 }
 
 /// Sets the IDs and targets of a job's policies. The ID is derived from the target and type, so it

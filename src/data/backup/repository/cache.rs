@@ -11,6 +11,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustic_core::Id;
+use stead_sys::sort::Order as _;
 
 use super::cipher::sha256;
 use crate::lock;
@@ -80,7 +81,7 @@ fn trim(dir: &Path, limit: u64) -> Option<u64> {
         .filter(|entry| entry.file_name().to_str().is_some_and(|name| name.parse::<Id>().is_ok()))
         .filter_map(|entry| Some((entry.metadata().ok()?, entry.path())))
         .collect();
-    files.sort_by_key(|(metadata, _)| std::cmp::Reverse(metadata.mtime()));
+    files.order_by_key(|(metadata, _)| std::cmp::Reverse(metadata.mtime()));
     let mut bytes = 0;
     for (metadata, path) in files {
         if bytes + metadata.len() <= limit || fs::remove_file(path).is_err() {

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use rustic_core::repofile::{BlobType, IndexFile, IndexId, Node, Tree};
 use rustic_core::{FileType, Id, TreeId};
+use stead_sys::sort::Order as _;
 
 use super::Repository;
 use super::cipher::Cipher;
@@ -42,7 +43,7 @@ impl Table {
 
     fn sort(&mut self) {
         // The stable sort is fast if few entries are new.
-        self.blobs.sort_by_key(|(entry, _)| entry.id.as_u32());
+        self.blobs.order_by_key(|(entry, _)| entry.id.as_u32());
         self.blobs.shrink_to_fit();
         self.prefixes = self.blobs.iter().map(|(entry, _)| entry.id.as_u32()).collect();
     }

@@ -37,6 +37,7 @@ use rustic_core::{
     RepositoryOptions, WriteBackend,
 };
 use stead_sys::http_client::HttpClientConfig;
+use stead_sys::sort::Order as _;
 
 use self::cache::Cache;
 use self::cipher::Cipher;
@@ -154,7 +155,7 @@ impl Repository {
                 added_bytes: file.summary.as_ref().map_or(0, |it| it.data_added_packed),
             })
             .collect();
-        snapshots.sort_by_key(|snapshot| snapshot.time);
+        snapshots.order_by_key(|snapshot| snapshot.time);
         Ok(Listing { snapshots, damaged })
     }
 

@@ -22,6 +22,7 @@ use nix::unistd::{UnlinkatFlags, linkat, symlinkat, syncfs, unlinkat};
 use rustic_core::repofile::{Node, NodeType};
 use serde::{Deserialize, Serialize};
 use stead_sys::mount_table::fd_path;
+use stead_sys::sort::Order as _;
 
 use super::attributes;
 use super::content::{self, Fetcher, ranges};
@@ -303,7 +304,7 @@ impl Planner<'_> {
     }
 
     fn flush(&mut self) {
-        self.batch.sort_by_key(|(blob, _)| *blob);
+        self.batch.order_by_key(|(blob, _)| *blob);
         for range in ranges(std::mem::take(&mut self.batch)) {
             // The queue outlives the planner.
             drop(self.writers.send(range));

@@ -11,6 +11,7 @@ use stead_model::host_volume::HostVolume;
 use stead_model::{Index, JobKey, NodeId};
 pub(super) use stead_operation::phases::MovePhase as Step;
 use stead_operation::{Lease, LeasedVolume};
+use stead_sys::sort::Order as _;
 use stead_view::{Move, MoveRequest};
 
 use super::leader::constraints::Substitution;
@@ -134,7 +135,7 @@ impl Journal {
     /// Returns all moves, the oldest first.
     pub(super) fn list(store: &Store) -> NodeApiResult<Vec<Self>> {
         let mut all: Vec<Self> = store.list::<Self>(PREFIX)?.into_values().collect();
-        all.sort_by_key(|journal| journal.planned_index);
+        all.order_by_key(|journal| journal.planned_index);
         Ok(all)
     }
 

@@ -10,6 +10,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
+use stead_sys::sort::CollectMap as _;
 use stead_sys::tree::{Attributes, ChangeTime, InodeId, Shape, located};
 
 use crate::blocks::{Hash, Hashes, Pieces};
@@ -189,7 +190,7 @@ impl Sender {
                          writes it",
                     )
                 })?;
-                let hashes: Hashes = copy.hashes.iter().copied().collect();
+                let hashes: Hashes = copy.hashes.iter().copied().collect_map();
                 digest.add(path, entry, entry.meta.is_file().then_some(&hashes))
             });
             walked.map_err(|error| located(path, &error))?;

@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs};
 use stead_sys::clock;
+use stead_sys::sort::CollectMap as _;
 use stead_sys::tree::{Attributes, Entry, MAX_DEPTH, Shape, XattrPolicy, contents, located};
 
 use super::{Inode, Kind, Model, Name, Outcome, survey};
@@ -244,8 +245,8 @@ impl Pass<'_, '_> {
     ) -> io::Result<()> {
         let (size, is_recent) = (entry.meta.len(), entry.meta.mtime() > self.now - RECENT_SECONDS);
         let output = &mut *self.output;
-        let mut before: Hashes = inode.hashes.drain(..).collect();
-        let mut pieces_before: BTreeMap<u64, Pieces> = inode.pieces.drain(..).collect();
+        let mut before: Hashes = inode.hashes.drain(..).collect_map();
+        let mut pieces_before: BTreeMap<u64, Pieces> = inode.pieces.drain(..).collect_map();
         output.push(&Record::Open { path, size, is_sparse: contents::is_sparse(file, size)? })?;
         for window in blocks::present(file, size)?.chunks(WINDOW_BLOCKS) {
             let current =

@@ -11,6 +11,7 @@ use stead_feature::{Context, NodeMethod, RpcError, ServedBy, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_image::{ClusterLogin, Digest, RegistryError};
 use stead_sys::error::{Error, ErrorKind};
+use stead_sys::sort::Order as _;
 
 const PREFIX: &str = "registry-logins/";
 const METHOD: &str = "registry-logins";
@@ -32,7 +33,7 @@ fn all(store: &Store) -> NodeApiResult<Vec<ClusterLogin>> {
 
 pub(super) fn list(store: &Store) -> NodeApiResult<Value> {
     let mut all = all(store)?;
-    all.sort_by(|a, b| a.registry.cmp(&b.registry));
+    all.order_by(|a, b| a.registry.cmp(&b.registry));
     Ok(all.iter().map(|it| json!({ "Registry": it.registry, "Username": it.username })).collect())
 }
 

@@ -10,6 +10,7 @@ use stead_model::acl::Permission;
 use stead_model::{Job, JobKey, Timestamp};
 use stead_plan::risk::Consent;
 use stead_sys::error::{Error, ErrorKind};
+use stead_sys::sort::Order as _;
 use stead_view::{ImageStatus, ImageUpdates, UpdateRequest, UpdateRun};
 
 use super::leader::{check, retag, run};
@@ -131,7 +132,7 @@ fn list(
     history.retain(|it| {
         (id.is_empty() || it.job_id == id) && request.includes_namespace(&it.namespace)
     });
-    history.sort_by_key(|run| std::cmp::Reverse(run.started_at));
+    history.order_by_key(|run| std::cmp::Reverse(run.started_at));
     history.truncate(MAX_HISTORY);
     let mut response = serde_json::json!(ImageUpdates { images, history });
     let jobs = selected(store, request, id);

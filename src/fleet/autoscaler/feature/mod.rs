@@ -19,6 +19,7 @@ use stead_feature::{Context, Feature, Route};
 use stead_model::{Job, Timestamp};
 use stead_state::State;
 use stead_sys::clock;
+use stead_sys::sort::CollectMap as _;
 use stead_view::AutoscalerPolicy;
 
 use self::leader::nodes::Nodes;
@@ -66,7 +67,7 @@ impl Autoscaler {
             settings: settings.clone(),
             nodes: Nodes::new(cx, settings),
             files: PolicyFiles::new(settings),
-            prometheus: prometheus.collect(),
+            prometheus: prometheus.collect_map(),
             reports: Mutex::default(),
         }
     }

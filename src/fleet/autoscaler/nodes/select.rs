@@ -1,5 +1,7 @@
 //! Chooses how many servers to create, and which to delete. Pure: no I/O, clock or randomness.
 
+use stead_sys::sort::Order as _;
+
 use super::NodeFacts;
 use crate::hetzner::{Group, Server};
 
@@ -103,7 +105,7 @@ pub fn select<'a>(
 ) -> Vec<&'a Candidate> {
     let mut chosen: Vec<&Candidate> =
         candidates.iter().filter(|it| it.kept_because(group, selector).is_none()).collect();
-    chosen.sort_by_key(|it| it.node.as_ref().map(|node| selector.rank(node)));
+    chosen.order_by_key(|it| it.node.as_ref().map(|node| selector.rank(node)));
     chosen.truncate(candidates.len().saturating_sub(desired).min(MAX_STEP));
     chosen
 }

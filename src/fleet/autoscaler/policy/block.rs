@@ -6,6 +6,7 @@ use std::fmt::Display;
 
 use serde_json::{Map, Value};
 use stead_model::{Nanos, duration};
+use stead_sys::sort::CollectMap as _;
 use stead_sys::text::excerpt;
 
 const MAX_LABEL_CHARS: usize = 128;
@@ -122,7 +123,7 @@ impl<'a> Block<'a> {
     /// Returns the remaining values as strings. A list becomes `a,b`, and a map `k=v,l=w`.
     pub(super) fn strings(&mut self) -> BTreeMap<String, String> {
         let fields = std::mem::take(&mut self.fields).into_iter();
-        fields.map(|(key, value)| (key.to_owned(), flatten(value))).collect()
+        fields.map(|(key, value)| (key.to_owned(), flatten(value))).collect_map()
     }
 
     /// Returns a warning for each key that was not read.

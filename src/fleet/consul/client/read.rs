@@ -8,6 +8,7 @@ use stead_model::Index;
 use stead_model::consul::{
     CatalogNode, HealthCheck, KvPair, Query, Request, Response, ServiceEntry,
 };
+use stead_sys::sort::Order as _;
 
 use super::{Client, Error, Reply, send};
 
@@ -81,7 +82,7 @@ fn parse(query: &Query, reply: &Reply) -> Result<Response, Error> {
         Query::Datacenters => Response::Datacenters(reply.json()?),
         Query::Nodes => {
             let mut nodes: Vec<CatalogNode> = reply.json()?;
-            nodes.sort_by(|a, b| a.node.cmp(&b.node));
+            nodes.order_by(|a, b| a.node.cmp(&b.node));
             Response::Nodes(nodes)
         }
         Query::Node(_) => Response::Node(reply.json()?),
@@ -96,18 +97,19 @@ fn parse(query: &Query, reply: &Reply) -> Result<Response, Error> {
         }
         Query::Service(_) => {
             let mut entries: Vec<ServiceEntry> = reply.json()?;
-            entries.sort_by_cached_key(|entry| (entry.node.node.clone(), entry.service.id.clone()));
+            entries
+                .order_by_cached_key(|entry| (entry.node.node.clone(), entry.service.id.clone()));
             Response::Service(entries)
         }
         Query::Checks => {
             let mut checks: Vec<HealthCheck> = reply.json()?;
-            checks.sort_by(|a, b| (&a.node, &a.check_id).cmp(&(&b.node, &b.check_id)));
+            checks.order_by(|a, b| (&a.node, &a.check_id).cmp(&(&b.node, &b.check_id)));
             Response::Checks(checks)
         }
         Query::Key(_) => Response::Key(reply.json::<Vec<KvPair>>()?.pop()),
         Query::Tree(_) => {
             let mut pairs: Vec<KvPair> = reply.json()?;
-            pairs.sort_by(|a, b| a.key.cmp(&b.key));
+            pairs.order_by(|a, b| a.key.cmp(&b.key));
             Response::Tree(pairs)
         }
     })

@@ -13,6 +13,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use stead_model::exposure::is_private;
 use stead_model::{Index, NodeId};
+use stead_sys::sort::Order as _;
 
 use super::{Announcement, Catalog, Member, Offer, Problem};
 
@@ -202,7 +203,7 @@ impl Directory {
             let own = node.record.iter().flat_map(|record| &record.claimed_at);
             claims.extend(own.map(|(address, since)| (*address, *since, node)));
         }
-        claims.sort_by_key(|(_, since, node)| (node.is_down, *since));
+        claims.order_by_key(|(_, since, node)| (node.is_down, *since));
         let mut owners = BTreeMap::new();
         for (address, _, node) in claims {
             owners.entry(address).or_insert(node);

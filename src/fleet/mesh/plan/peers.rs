@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use stead_model::NodeId;
 use stead_model::exposure::{is_private, is_public};
 use stead_network::host_links::{HostLink, HostLinkAddress, LinkKind};
+use stead_sys::sort::Order as _;
 
 use super::{Catalog, Member, Settings};
 use crate::{Peer, PrivateKey, TunnelConfig};
@@ -69,7 +70,7 @@ impl Host<'_> {
         let learned = self.learned.get(&member.id).copied();
         let mut all = member.endpoints.clone();
         all.retain(|endpoint| Some(*endpoint) != learned && !self.has(endpoint.ip()));
-        all.sort_by_key(|endpoint| (self.rank(endpoint.ip()), endpoint.is_ipv6()));
+        all.order_by_key(|endpoint| (self.rank(endpoint.ip()), endpoint.is_ipv6()));
         learned.into_iter().chain(all).collect()
     }
 

@@ -12,6 +12,7 @@ use stead_model::exposure::{DEFAULT_PUBLIC_PORTS, PREDEFINED_NETWORKS};
 use stead_model::{Node, duration};
 use stead_scheduler::constraint::resolve;
 use stead_sys::escape::Comment;
+use stead_sys::sort::{CollectMap as _, Order as _};
 use stead_traefik::{hcl_block as block, hcl_string};
 
 use super::predecessor;
@@ -59,7 +60,7 @@ impl Needs {
         let mut source = source.to_vec();
         let is_other = |node: &Node| replaced.is_none_or(|it| it.id != node.id);
         // Its paths and interfaces take precedence.
-        source.sort_by_key(is_other);
+        source.order_by_key(is_other);
         let source = &source[..];
         self.properties(&mut blocks, own, source);
         if let Some(node) = replaced {
@@ -110,7 +111,7 @@ impl Needs {
         let replaced = predecessor::find(own, source);
         let inherited = replaced.map(predecessor::targets).unwrap_or_default();
         let mut by_target: BTreeMap<&str, Vec<(&Property, usize)>> =
-            inherited.iter().map(|target| (target.as_str(), Vec::new())).collect();
+            inherited.iter().map(|target| (target.as_str(), Vec::new())).collect_map();
         for (setting, jobs) in &self.settings {
             if let Setting::Property(property) = setting {
                 by_target.entry(&property.target).or_default().push((property, *jobs));

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use stead_model::vault::{Block, IDENTITY};
 use stead_model::{Job, Task, glob};
+use stead_sys::sort::CollectMap as _;
 
 use super::rules::Rules;
 use crate::api;
@@ -79,7 +80,7 @@ impl Claims {
             let name = format!("identity.entity.aliases.{accessor}.{field}");
             Some((name, self.get(claim)?.to_owned()))
         });
-        values.collect()
+        values.collect_map()
     }
 }
 

@@ -14,6 +14,7 @@ use stead_model::VariableKey;
 use stead_model::acl::rules::{NamespaceRule, PathRule, VariableCapability, VariablesRule};
 use stead_model::acl::{self, Acl, AclPolicy, Permission};
 use stead_model::vault::{Mount, SECRET_PREFIX};
+use stead_sys::sort::Order as _;
 use stead_traefik::hcl_string;
 
 use super::rules::{Capabilities, Rules, below, plus_segments, priority, split_glob};
@@ -174,7 +175,7 @@ fn patterns(
         Some((pattern.as_str(), rest, is_allowed(*capabilities)))
     });
     let mut applying: Vec<_> = applying.collect();
-    applying.sort_by_key(|&(pattern, ..)| priority(pattern));
+    applying.order_by_key(|&(pattern, ..)| priority(pattern));
     let (mut found, mut is_partial) = (BTreeMap::new(), false);
     for (at, &(pattern, rest, allows)) in applying.iter().enumerate() {
         let widened = rest.split('/').map(|segment| if segment == "+" { "*" } else { segment });

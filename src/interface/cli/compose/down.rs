@@ -12,6 +12,7 @@ use stead_model::host_volume::HostVolumeStub;
 use stead_model::named_volume::named_mounts;
 use stead_model::trash::MOUNTED_BY;
 use stead_model::{Job, Task, image_volume};
+use stead_sys::sort::CollectMap as _;
 
 use super::api::failure;
 use super::project::ProjectArgs;
@@ -210,7 +211,7 @@ fn volumes(files: &ProjectArgs, name: &str, stored: Option<&Job>) -> BTreeMap<St
     let mut found: BTreeMap<String, bool> = mounted
         .iter()
         .map(|volume| ((*volume).to_owned(), has_prefix(volume) && !external.contains(volume)))
-        .collect();
+        .collect_map();
     for (group, task) in stored.into_iter().flat_map(stack::tasks) {
         found.extend(of_replicas(name, task, group.count).into_iter().map(|it| (it, true)));
     }

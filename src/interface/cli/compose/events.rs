@@ -9,6 +9,7 @@ use stead_api_client::v1;
 use stead_model::Timestamp;
 use stead_model::container::{Container, Event, Health, State};
 use stead_sys::clock;
+use stead_sys::sort::{CollectMap as _, Order as _};
 
 use super::control::Services;
 use super::down;
@@ -73,7 +74,7 @@ async fn changes<'a>(
 ) -> Vec<(&'a Container, Event)> {
     let time = Timestamp(clock::unix_nanos());
     let observed = |action: &str, exit_code| Event { time, action: action.to_owned(), exit_code };
-    let mut before: BTreeMap<_, _> = old.iter().map(|it| (&it.id, it)).collect();
+    let mut before: BTreeMap<_, _> = old.iter().map(|it| (&it.id, it)).collect_map();
     let mut found = Vec::new();
     for it in new {
         let old = before.remove(&it.id);
@@ -95,7 +96,7 @@ async fn changes<'a>(
         }
         found.push((gone, observed("destroy", 0)));
     }
-    found.sort_by_key(|(_, event)| event.time);
+    found.order_by_key(|(_, event)| event.time);
     found
 }
 
@@ -158,7 +159,7 @@ pub(super) async fn wait(args: WaitArgs, outer: ProjectArgs, connection: &Connec
     if open.is_empty() {
         return Err(Failure::new(format!("no containers for project \"{}\"", stack.job.id)));
     }
-    open.sort_by_key(|it| it.finished_at);
+    open.order_by_key(|it| it.finished_at);
     let (mut index, mut code) = (0, 0);
     while !open.is_empty() {
         let current = next(&stack, &mut index).await?;

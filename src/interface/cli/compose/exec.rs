@@ -8,6 +8,7 @@ use serde_json::json;
 use stead_api_client::v1;
 use stead_driver::{ExecOptions, ExecRequest, Operation, TerminalSize};
 use stead_model::container::{Container, State};
+use stead_sys::sort::CollectMap as _;
 use tokio_tungstenite::tungstenite::Message;
 
 use super::project::ProjectArgs;
@@ -74,7 +75,7 @@ impl ProcessArgs {
             Some((name, value)) => Some((name.to_owned(), value.to_owned())),
             None => Some((text.clone(), std::env::var(text).ok()?)),
         };
-        self.env.iter().filter_map(entry).collect()
+        self.env.iter().filter_map(entry).collect_map()
     }
 
     pub(super) fn session(&self) -> session::Options {

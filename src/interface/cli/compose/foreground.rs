@@ -5,6 +5,7 @@ use stead_api_client::v1;
 use stead_compose::Project;
 use stead_compose::project::Condition;
 use stead_model::container::{Container, State};
+use stead_sys::sort::Order as _;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::launch::{self, Launch, Submitted};
@@ -141,7 +142,7 @@ pub(super) async fn print_completed(
     let mut exited = up.remover().containers().await?;
     let shown = Flags::default().attached(up.launch, &up.project)?;
     exited.retain(|it| has_exited(up, it) && !it.is_leaving && shown.contains(&it.service));
-    exited.sort_by_key(|it| it.finished_at);
+    exited.order_by_key(|it| it.finished_at);
     let last_exit = up.before.iter().map(|it| it.finished_at.0).fold(0, i64::max);
     let view = logs::View {
         since: Some(last_exit.saturating_add(1)),
@@ -237,7 +238,7 @@ async fn await_end(flags: &Flags, up: &Submitted<'_>) -> Result<i64, Failure> {
         let mut exited =
             up.client.watch(call.clone(), &mut index, "Error listing containers").await?;
         exited.retain(|it| is_watched(up, it) && has_exited(up, it));
-        exited.sort_by_key(|it| it.finished_at);
+        exited.order_by_key(|it| it.finished_at);
         for Container { service, exit_code, .. } in &exited {
             if flags.aborts_on(*exit_code) && !(*exit_code == 0 && is_prerequisite(up, service)) {
                 output::note("Aborting on container exit...");

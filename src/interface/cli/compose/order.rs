@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stead_compose::project::{Condition, Dependency};
 use stead_model::container::{Container, Health, State};
+use stead_sys::sort::CollectMap as _;
 
 use super::stack::{self, Stack};
 use crate::exit::Failure;
@@ -13,7 +14,8 @@ use crate::output;
 /// Groups `containers` so that each comes after those that it depends on, also indirectly.
 pub(super) fn waves<'a>(stack: &Stack, containers: &[&'a Container]) -> Vec<Vec<&'a Container>> {
     let services = stack.containers.iter().map(|it| it.service.as_str());
-    let mut open: BTreeMap<_, _> = services.map(|name| (name, stack.dependencies(name))).collect();
+    let mut open: BTreeMap<_, _> =
+        services.map(|name| (name, stack.dependencies(name))).collect_map();
     let mut waves = Vec::new();
     while !open.is_empty() {
         let is_open = |one: &Dependency| open.contains_key(one.service.as_str());

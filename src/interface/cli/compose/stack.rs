@@ -8,6 +8,7 @@ use stead_compose::Project;
 use stead_compose::project::{Condition, Dependency};
 use stead_model::container::{Container, State};
 use stead_model::{Job, Task, TaskGroup, project};
+use stead_sys::sort::Order as _;
 
 use super::api::optional;
 use super::project::{ProjectArgs, job_of};
@@ -109,7 +110,7 @@ impl Stack {
         containers.retain(|it| {
             it.state != State::Removed && !(it.is_leaving && current.contains(&it.name))
         });
-        containers.sort_by(|a, b| a.name.cmp(&b.name));
+        containers.order_by(|a, b| a.name.cmp(&b.name));
         let (wanted, one_offs) = (wanted.to_vec(), BTreeMap::new());
         let stack = Self { client, job, files, project, stored, wanted, containers, one_offs };
         stack.check_wanted().map(|()| stack)
@@ -137,7 +138,7 @@ impl Stack {
             self.one_offs.insert(container.id.clone(), job);
             self.containers.push(container);
         }
-        self.containers.sort_by(|a, b| a.name.cmp(&b.name));
+        self.containers.order_by(|a, b| a.name.cmp(&b.name));
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use stead_compose::convert::anonymous_volumes;
 use stead_model::container::Container;
 use stead_model::host_volume::HostVolumeStub;
 use stead_model::named_volume;
+use stead_sys::sort::Order as _;
 
 use super::control::Services;
 use super::project::ProjectArgs;
@@ -58,7 +59,7 @@ async fn existing(stack: &Stack) -> Result<Vec<HostVolumeStub>, Failure> {
     let mut listed = local(&stack.client, &stack.job).await?;
     let node = stack.containers.first().map(|it| it.node_id.as_str());
     listed.retain(|it| node.is_none_or(|id| id == it.node_id.as_str()));
-    listed.sort_by(|a, b| a.name.cmp(&b.name));
+    listed.order_by(|a, b| a.name.cmp(&b.name));
     Ok(listed)
 }
 

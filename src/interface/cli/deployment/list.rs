@@ -1,6 +1,7 @@
 //! The `deployment list` command.
 
 use stead_api_client::v1;
+use stead_sys::sort::Order as _;
 use stead_view::Deployment;
 
 use crate::connection::Connection;
@@ -37,7 +38,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
 
 /// Formats a table of deployments, newest first.
 pub(crate) fn list_table(mut deployments: Vec<Deployment>, verbose: bool) -> String {
-    deployments.sort_by_key(|deployment| std::cmp::Reverse(deployment.create_index));
+    deployments.order_by_key(|deployment| std::cmp::Reverse(deployment.create_index));
     let mut rows = vec![row(["ID", "Job ID", "Job Version", "Status", "Description"])];
     rows.extend(deployments.into_iter().map(|deployment| {
         vec![

@@ -8,6 +8,7 @@ use stead_model::Timestamp;
 use stead_model::job::{ChildrenSummary, JobSummary};
 use stead_model::policy::ParameterizedJobConfig;
 use stead_sys::clock;
+use stead_sys::sort::Order as _;
 use stead_view::status::{ClientStatus, EvalStatus};
 use stead_view::{Allocation, Evaluation, Job, JobAction, JobStub};
 
@@ -176,7 +177,7 @@ fn report_failures(job: &Job, allocs: &[Allocation], verbose: bool) {
             && alloc.next_allocation.is_empty()
     };
     let mut stuck: Vec<&Allocation> = allocs.iter().filter(is_stuck).collect();
-    stuck.sort_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
+    stuck.order_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
     let mut reporter = FailureReporter::default();
     for alloc in stuck.into_iter().take(MAX_REPORTED) {
         reporter.latest(alloc, verbose).into_iter().for_each(output::note);
@@ -246,7 +247,7 @@ async fn list_jobs(client: &Client, args: &Args, connection: &Connection) -> Out
         output::line(args.format.render(&all.into())?.unwrap_or_default());
         return Ok(0);
     }
-    jobs.sort_by(|a, b| a.id.cmp(&b.id));
+    jobs.order_by(|a, b| a.id.cmp(&b.id));
     if jobs.is_empty() {
         output::line("No running jobs");
     } else {
@@ -385,7 +386,7 @@ async fn print_children(
 
 fn evals_table(evals: &[Evaluation], verbose: bool) -> String {
     let mut evals: Vec<&Evaluation> = evals.iter().collect();
-    evals.sort_by_key(|eval| std::cmp::Reverse(eval.create_index));
+    evals.order_by_key(|eval| std::cmp::Reverse(eval.create_index));
     let mut rows = vec![row(["ID", "Priority", "Triggered By", "Status", "Placement Failures"])];
     rows.extend(evals.into_iter().map(|eval| {
         vec![
@@ -437,7 +438,7 @@ pub(crate) fn allocs_table(allocs: &[Allocation], verbose: bool) -> String {
     }
     let now = clock::unix_nanos();
     let mut allocs: Vec<&Allocation> = allocs.iter().collect();
-    allocs.sort_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
+    allocs.order_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
     let mut header = if verbose {
         row(["ID", "Eval ID", "Node ID", "Node Name"])
     } else {

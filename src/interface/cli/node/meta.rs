@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use stead_api_client::v1;
+use stead_sys::sort::CollectMap as _;
 use stead_view::NodeMeta;
 
 use crate::client::Client;
@@ -72,7 +73,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Outcome {
                 .split(',')
                 .filter(|key| !key.is_empty())
                 .map(|key| (key, None))
-                .collect();
+                .collect_map();
             for pair in &args.set {
                 let (key, value) = pair.split_once('=').ok_or_else(|| {
                     Failure::new(format!("invalid metadata \"{pair}\": expected key=value"))

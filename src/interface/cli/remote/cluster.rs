@@ -11,6 +11,7 @@ use stead_remote::host::{operator, query};
 use stead_remote::payload::Payload;
 use stead_remote::rollout::{self, Role};
 use stead_sys::clock;
+use stead_sys::sort::Order as _;
 use stead_view::status::NodeStatus;
 use stead_view::{ClusterHealth, NodeStub};
 
@@ -147,7 +148,7 @@ impl Cluster {
         if !problems.is_empty() {
             return Err(Failure::new(problems.join("\n")));
         }
-        agents.sort_by_key(|agent| agent.server_id.is_none());
+        agents.order_by_key(|agent| agent.server_id.is_none());
         let Some(first) = agents.first().filter(|agent| agent.server_id.is_some()) else {
             return Err(Failure::new("none of the hosts is a server")
                 .hint("name the servers too; those that are up to date are not restarted"));
@@ -245,7 +246,7 @@ impl Cluster {
             return Err(agent.failure(&problem).hint("add that server to -host"));
         }
         let mut agents: Vec<&Agent> = self.agents.iter().collect();
-        agents.sort_by_key(|agent| agent.role(&health));
+        agents.order_by_key(|agent| agent.role(&health));
         let upgrade = format!("upgrade to {}", self.version);
         let mut rows = vec![row(["Host", "Role", "Version", "Action"])];
         for agent in agents {
@@ -388,7 +389,7 @@ pub(crate) fn run(command: &Command) -> Outcome {
     if left_out.is_empty() {
         return Ok(0);
     }
-    left_out.sort_by(|one, other| one.name.cmp(&other.name));
+    left_out.order_by(|one, other| one.name.cmp(&other.name));
     let names: Vec<String> =
         left_out.iter().map(|it| format!("{} ({})", it.name, it.version)).collect();
     output::note(format!(

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use stead_api_client::v1;
 use stead_model::csi::{PluginStub, Volume, VolumeStub};
 use stead_model::volume::MountOptions;
+use stead_sys::sort::Order as _;
 
 use crate::client::Client;
 use crate::exit::{Failure, Outcome};
@@ -20,7 +21,7 @@ pub(super) fn print_list(mut volumes: Vec<VolumeStub>) {
     if volumes.is_empty() {
         return output::note("No CSI volumes");
     }
-    volumes.sort_by(|a, b| a.id.cmp(&b.id));
+    volumes.order_by(|a, b| a.id.cmp(&b.id));
     output::line(list_table(&volumes));
 }
 

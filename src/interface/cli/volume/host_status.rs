@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use stead_api_client::v1;
 use stead_model::host_volume::{HostVolume, HostVolumeStub, VolumeState, VolumeUsage};
+use stead_sys::sort::Order as _;
 use tokio::time::{Instant, timeout_at};
 
 use super::resolve::VolumeRef;
@@ -56,7 +57,7 @@ pub(super) async fn print_list(client: &Client, mut volumes: Vec<HostVolumeStub>
     if volumes.is_empty() {
         return output::note("No dynamic host volumes");
     }
-    volumes.sort_by(|a, b| a.id.cmp(&b.id));
+    volumes.order_by(|a, b| a.id.cmp(&b.id));
     output::line(list_table(&volumes, &measure(client, &volumes).await, verbose));
 }
 

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stead_sys::sort::Order as _;
 use stead_view::{Points, UsageFigures, UsageHistory, UsageSeries};
 
 use super::scale::{Axis, Period, Unit};
@@ -260,9 +261,9 @@ fn by_task<'a>(all: &[&'a UsageSeries]) -> Vec<(String, Vec<&'a UsageSeries>)> {
         tasks.into_iter().map(|((group, task), all)| (label(group, task), all)).collect();
     if lines.len() > MAX_LINES {
         let size = |all: &[&UsageSeries]| all.iter().filter_map(|one| one.peak.memory).sum::<f64>();
-        lines.sort_by(|one, other| size(&other.1).total_cmp(&size(&one.1)));
+        lines.order_by(|one, other| size(&other.1).total_cmp(&size(&one.1)));
         let rest = lines.split_off(MAX_LINES - 1);
-        lines.sort_by(|one, other| one.0.cmp(&other.0));
+        lines.order_by(|one, other| one.0.cmp(&other.0));
         let label = format!("{} others", rest.len());
         lines.push((label, rest.into_iter().flat_map(|(_, all)| all).collect()));
     }

@@ -9,6 +9,7 @@ use maud::{Markup, html};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use stead_api_client::{Call, v1};
+use stead_sys::sort::Order as _;
 use stead_view::NodeStub;
 
 use crate::context::Context;
@@ -35,7 +36,7 @@ pub(super) async fn from_node<T: DeserializeOwned>(cx: &Context, call: Call<T>) 
 /// Lists the nodes by name. Returns none if the token may not read them.
 pub(super) async fn nodes(cx: &Context) -> Result<Vec<NodeStub>> {
     let mut nodes = cx.api.optional(v1::nodes()).await?.unwrap_or_default();
-    nodes.sort_by(|a, b| a.name.cmp(&b.name));
+    nodes.order_by(|a, b| a.name.cmp(&b.name));
     Ok(nodes)
 }
 

@@ -5,6 +5,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
 use stead_api_client::v1;
+use stead_sys::sort::Order as _;
 use stead_view::Finding;
 use stead_view::status::FindingState;
 
@@ -36,7 +37,7 @@ async fn doctor(cx: &Context) -> Result<Page> {
         .filter(|node| Some(node.id.as_str()) != agent.node_id())
         .map(|node| (node.id.as_str(), node.name.as_str()))
         .collect();
-    options.sort_by_key(|(_, name)| *name);
+    options.order_by_key(|(_, name)| *name);
     options.insert(0, ("", own.map_or("This agent", |node| node.name.as_str())));
     let requested = options.iter().find(|(id, _)| *id == cx.query.get("node"));
     let (id, name) = *requested.unwrap_or(&options[0]);
@@ -121,7 +122,7 @@ fn headline(findings: &[Finding]) -> (Tone, String) {
 fn report(findings: &[Finding], now: i64) -> Markup {
     let (passed, mut problems): (Vec<&Finding>, Vec<&Finding>) =
         findings.iter().partition(|finding| tone(finding) == Tone::Good);
-    problems.sort_by_key(|finding| std::cmp::Reverse(tone(finding)));
+    problems.order_by_key(|finding| std::cmp::Reverse(tone(finding)));
     let (overall, title) = headline(findings);
     let passed_list = html! {
         ul.rows.doctor-passed {

@@ -4,6 +4,7 @@ use maud::{Markup, html};
 use serde_json::json;
 use stead_api_client::v1;
 use stead_model::acl::Permission;
+use stead_sys::sort::Order as _;
 use stead_view::status::NodeStatus;
 use stead_view::{Allocation, Image, NodeStub, RemovedImages};
 
@@ -48,7 +49,7 @@ fn title(image: &Image) -> String {
 
 async fn list(cx: &Context) -> Result<Page> {
     let mut nodes = cx.api.call(v1::nodes()).await?;
-    nodes.sort_by(|a, b| {
+    nodes.order_by(|a, b| {
         (a.status() != NodeStatus::Ready, &a.name).cmp(&(b.status() != NodeStatus::Ready, &b.name))
     });
     let to_logins = html! {
@@ -74,7 +75,7 @@ async fn list(cx: &Context) -> Result<Page> {
                 return Ok(page.body(html! { (toolbar) (notice(Tone::Warning, &title, &cause)) }));
             }
         };
-    images.sort_by_cached_key(|image| (image.references.is_empty(), title(image)));
+    images.order_by_cached_key(|image| (image.references.is_empty(), title(image)));
     let may = cx.api.may(v1::prune_images().given(&[("node_id", &node.id)])).await;
     let call = v1::node_allocs(&node.id).with("own_group", "true");
     let allocs = cx.api.optional(call).await?.unwrap_or_default();

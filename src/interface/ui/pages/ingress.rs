@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use stead_api_client::v1;
+use stead_sys::sort::Order as _;
 use stead_view::status::CertificateStatus;
 use stead_view::{
     IngressAddress, IngressCertificate, IngressNode, IngressReport, IngressRoute, IngressStatus,
@@ -78,7 +79,7 @@ fn list(cx: &Context, all: &IngressStatus, followed: &[IngressAddress]) -> Page 
         cluster::is_match(cx, [&route.name, &route.rule, &route.job_id, &route.service])
     };
     let mut routes: Vec<&IngressRoute> = all.routes.iter().filter(is_match).collect();
-    routes.sort_by_key(|route| route.is_ready());
+    routes.order_by_key(|route| route.is_ready());
     let (shown, pager) = paginate(cx, &routes);
     let head = html! {
         th { "Route" } th { "Status" } th.optional { "Address" } th.optional { "App" }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use stead_api_client::v1;
+use stead_sys::sort::Order as _;
 use stead_view::{AutoscalerPolicy, format_metric};
 
 use super::cluster;
@@ -41,7 +42,7 @@ const EXAMPLE: &str = r#"scaling {
 
 async fn show(cx: &Context) -> Result<Page> {
     let mut status = cx.api.call(v1::autoscaler().namespace("*")).await?;
-    status.policies.sort_by_key(|policy| !policy.has_error());
+    status.policies.order_by_key(|policy| !policy.has_error());
     let (shown, pager) = paginate(cx, &status.policies);
     let page = Page::new(Section::SCALING, "Scaling")
         .subtitle(html! { span { "Counts and servers that follow the load" } })

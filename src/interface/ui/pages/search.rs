@@ -6,6 +6,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use serde::Deserialize;
 use stead_api_client::{Call, v1};
+use stead_sys::sort::Order as _;
 use stead_view::NamespaceServices;
 
 use super::project;
@@ -76,7 +77,7 @@ async fn search(cx: Context, _: Parts) -> Result<Response> {
     }
     let mut ranked: Vec<_> =
         hits.iter().filter_map(|hit| Some((rank(&hit.label, &text)?, hit))).collect();
-    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.order_by_key(|(rank, _)| *rank);
     let hits: Vec<&Hit> = ranked.into_iter().map(|(_, hit)| hit).take(MAX_RESULTS).collect();
     Ok(response::html(StatusCode::OK, results(&hits)))
 }

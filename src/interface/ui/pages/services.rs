@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::{Markup, html};
 use stead_api_client::v1;
 use stead_sys::escape::GoString;
+use stead_sys::sort::Order as _;
 use stead_view::status::CheckStatus;
 use stead_view::{Node, ServiceInstance, host_port};
 
@@ -86,7 +87,7 @@ async fn list(cx: &Context) -> Result<Page> {
     };
     let mut services: Vec<_> =
         by_name.into_values().filter(|all| all.iter().any(is_match)).collect();
-    services.sort_by_key(|all| health(all).0 < Tone::Warning);
+    services.order_by_key(|all| health(all).0 < Tone::Warning);
     let (shown, pager) = paginate(cx, &services);
     let head = html! {
         th { "Service" } th { "Health" } th.optional { "Address" } th.optional { "Job" } th.optional { "Tags" }
@@ -123,7 +124,7 @@ async fn detail(cx: &Context) -> Result<Page> {
     let call = v1::service_instances().given(&[("namespace", namespace), ("name", name)]);
     let all = cx.api.call(call).await?;
     let mut instances: Vec<&ServiceInstance> = all.iter().collect();
-    instances.sort_by_key(|&it| (it.status() == CheckStatus::Success, &it.node_name, it.port));
+    instances.order_by_key(|&it| (it.status() == CheckStatus::Success, &it.node_name, it.port));
     let Some(first) = instances.first() else {
         let error = UiError::not_found(format!(
             "No instance of the service “{}” is running.",

@@ -9,6 +9,7 @@ use stead_api_client::v1;
 use stead_compose::record::{Source, Summary};
 use stead_model::acl::{Capability, Permission};
 use stead_model::image_pin::ImageName;
+use stead_sys::sort::Order as _;
 use stead_view::{ImageStatus, ImageUpdates, UpdateRequest, UpdateRun};
 
 use super::project::wording::{plain, without_digests};
@@ -48,7 +49,7 @@ async fn show(cx: &Context) -> Result<Page> {
     }
     let may_check = cx.api.may(v1::check_updates().namespace("*")).await;
     let check = Action::new("Check all", "/ui/updates/check").icon(Icon::RESTART);
-    all.images.sort_by_key(|image| !image.has_update() && image.status != ImageStatus::UPDATING);
+    all.images.order_by_key(|image| !image.has_update() && image.status != ImageStatus::UPDATING);
     let (shown, pager) = paginate(cx, &all.images);
     let head = html! {
         th { "App" } th.optional { "Image" } th { "Status" } th.optional { "Mode" } th.optional { "Checked" }

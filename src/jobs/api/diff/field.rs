@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use stead_sys::sort::{CollectMap as _, Order as _};
 
 use super::{DiffType, FieldDiff, ObjectDiff};
 
@@ -53,7 +54,7 @@ pub(super) fn named(value: &Value, fields: &[(&str, &str)]) -> FlatFields {
         let text = value.get(*name).map_or_else(|| (*zero).to_owned(), text);
         ((*name).to_owned(), text)
     };
-    fields.iter().map(field).collect()
+    fields.iter().map(field).collect_map()
 }
 
 /// Flattens a free-form object recursively, into names such as `args[0]` and `labels[0][k]`.
@@ -181,7 +182,7 @@ pub(super) fn set(name: &str, old: &Value, new: &Value) -> Option<ObjectDiff> {
         let is = |set: &BTreeSet<String>| if set.contains(text) { text.as_str() } else { "" };
         fields.extend(field(name, is(&old), is(&new), ShowUnchanged::Shown));
     }
-    fields.sort_by(|a, b| (a.kind, &a.old, &a.new).cmp(&(b.kind, &b.old, &b.new)));
+    fields.order_by(|a, b| (a.kind, &a.old, &a.new).cmp(&(b.kind, &b.old, &b.new)));
     let has = |kind: DiffType| fields.iter().any(|field| field.kind == kind);
     let kind = match (has(DiffType::Added), has(DiffType::Deleted)) {
         (true, true) => DiffType::Edited,
@@ -221,8 +222,8 @@ pub(super) fn keyed<'a>(
     new: impl IntoIterator<Item = (&'a str, &'a Value)>,
     diff: impl Fn(&Value, &Value) -> Option<ObjectDiff>,
 ) -> Vec<ObjectDiff> {
-    let old: BTreeMap<&str, &Value> = old.into_iter().collect();
-    let new: BTreeMap<&str, &Value> = new.into_iter().collect();
+    let old: BTreeMap<&str, &Value> = old.into_iter().collect_map();
+    let new: BTreeMap<&str, &Value> = new.into_iter().collect_map();
     let keys: BTreeSet<&str> = old.keys().chain(new.keys()).copied().collect();
     let value =
         |map: &BTreeMap<&str, &'a Value>, key: &str| map.get(key).copied().unwrap_or(&Value::Null);

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use stead_sys::sort::Order as _;
+
 use super::{
     Call, CallError, Function, Outcome, any, fixed, list, nullable, number, text, texts, variadic,
 };
@@ -320,7 +322,7 @@ fn sort(call: &Call<'_>) -> Outcome {
             "given list element is null; a null string cannot be sorted".to_owned(),
         ));
     }
-    items.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
+    items.order_by(|a, b| a.as_str().cmp(&b.as_str()));
     Ok(Value::list(Type::String, items)?)
 }
 

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use stead_sys::sort::CollectMap as _;
 
 use super::cost::of_document;
 use super::{Call, CallError, Function, Outcome, fixed, json, nullable, string_result, text, yaml};
@@ -106,7 +107,7 @@ fn csv_decode(call: &Call<'_>) -> Outcome {
             .iter()
             .zip(record.iter())
             .map(|(name, cell)| (Rc::clone(name), Value::string(cell)))
-            .collect();
+            .collect_map();
         rows.push(Value::object(row)?);
     }
     let shape = columns.into_iter().map(|name| (name, Type::String)).collect();

@@ -1,5 +1,7 @@
 //! Set functions. Pure: no I/O, clock or randomness.
 
+use stead_sys::sort::Order as _;
+
 use super::{Call, CallError, Function, Outcome, any, set_of, variadic};
 use crate::value::convert::convert;
 use crate::value::types::unify;
@@ -14,7 +16,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             let mut kept = sets.next().unwrap_or_default();
             for set in sets {
                 let mut set = set;
-                set.sort_by(order);
+                set.order_by(order);
                 kept.retain(|item| set.binary_search_by(|other| order(other, item)).is_ok());
             }
             kept

@@ -15,6 +15,8 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use stead_sys::sort::Order as _;
+
 pub(crate) use number::Number;
 pub(crate) use types::Type;
 
@@ -119,7 +121,7 @@ impl Value {
 
     /// Creates a set, sorting and deduplicating the elements. They must already have type `of`.
     pub(crate) fn set(of: Type, mut items: Vec<Self>) -> Result<Self, TooLarge> {
-        items.sort_by(order);
+        items.order_by(order);
         items.dedup_by(|a, b| a.equals(b));
         Ok(Self::Set(Rc::new(of), sequence(items)?))
     }

@@ -15,6 +15,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::{AllocMetric, Allocation, Job};
 use stead_server::Server;
 use stead_sys::error::{self, ErrorKind};
+use stead_sys::sort::CollectMap as _;
 
 use super::StartCheck;
 
@@ -132,7 +133,7 @@ fn place(server: &Server, mut job: Job, report: &mut Report) -> Vec<Arc<Allocati
             // The job is registered as it is.
             let existing = state.allocs_by_job(&key).map(|it| &**it).filter(is_wanted);
             let distinct: BTreeMap<_, _> =
-                existing.map(|it| ((&it.name, &it.node_id), it)).collect();
+                existing.map(|it| ((&it.name, &it.node_id), it)).collect_map();
             allocs.extend(distinct.into_values());
         }
         if allocs.is_empty() && !plan.failed.contains_key(name) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use stead_model::ServiceRegistration;
+use stead_sys::sort::Order as _;
 
 use super::{Call, Function, Outcome, variadic};
 use crate::dependency::Dependency;
@@ -66,7 +67,7 @@ fn instances(call: &mut Call<'_, '_>, at: usize, choice: Option<(usize, &[u8])>)
     call.fuel.spend(16 * found.len() + tags.map(|tag| 1 + tag.len() / 16).sum::<usize>())?;
     if let Some((count, key)) = choice {
         call.fuel.spend(found.len().saturating_mul(key.len() / 16))?;
-        found.sort_by_cached_key(|service| service.priority(key));
+        found.order_by_cached_key(|service| service.priority(key));
         found.truncate(count);
     }
     found.retain(|service| tag.is_none_or(|tag| service.tags.iter().any(|own| own == tag)));

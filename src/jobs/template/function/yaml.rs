@@ -1,6 +1,7 @@
 //! `parseYAML` and `toYAML`: conversions between template values and `stead_yaml`.
 //! Pure: no I/O, clock or randomness.
 
+use stead_sys::sort::Order as _;
 use stead_yaml::{Dialect, Documents, Node, ReadError, Resolved, Scalar, Shape, is_printable};
 
 use super::check_length;
@@ -80,7 +81,7 @@ impl Dialect for GoYaml {
             Value::List(list) => Shape::Sequence(list.to_vec()),
             Value::Map(map) => {
                 let mut entries = map.entries();
-                entries.sort_by_cached_key(|(key, _)| (sort_key(key), key.clone()));
+                entries.order_by_cached_key(|(key, _)| (sort_key(key), key.clone()));
                 let entries =
                     entries.into_iter().map(|(key, item)| Ok((inline(&key.value())?, item)));
                 Shape::Mapping(entries.collect::<Result<_, String>>()?)

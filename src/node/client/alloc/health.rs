@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use stead_model::allocation::TaskPhase;
 use stead_model::{Allocation, JobType, MonotonicTime, Nanos, TaskState, duration};
+use stead_sys::sort::CollectMap as _;
 
 use super::lifecycle::LifecycleHook;
 
@@ -203,7 +204,7 @@ fn reasons(
             };
             (task.clone(), reason)
         })
-        .collect()
+        .collect_map()
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use stead_model::{
     AllocCheck, Allocation, CheckStatus, MonotonicTime, Nanos, Registration, Task, job_meta,
 };
 use stead_sys::error;
+use stead_sys::sort::CollectMap as _;
 use tokio::sync::watch;
 
 use super::check::{CheckKind, ResolvedCheck};
@@ -54,7 +55,7 @@ pub(super) fn availabilities(
         };
         Some((task.name.clone(), (LifecycleHook::of(task), availability)))
     };
-    tasks.filter_map(availability).collect()
+    tasks.filter_map(availability).collect_map()
 }
 
 /// Runs a check once, and returns its failure.
@@ -391,7 +392,7 @@ impl Services {
             }
             Some((service.id.clone(), details))
         };
-        registered.iter().filter_map(current).collect()
+        registered.iter().filter_map(current).collect_map()
     }
 
     /// Returns the checks that affect deployment health.
@@ -440,7 +441,7 @@ impl Services {
             };
             Some((task.clone(), format!("Unhealthy because the health check failed: {cause}")))
         };
-        self.images.keys().filter(|task| self.is_unhealthy(task)).filter_map(reason).collect()
+        self.images.keys().filter(|task| self.is_unhealthy(task)).filter_map(reason).collect_map()
     }
 
     /// Returns the longest time for which a container can be starting.

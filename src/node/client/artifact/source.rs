@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
+use stead_sys::sort::CollectMap as _;
 
 use super::checksum::Checksum;
 use super::format::{Format, unpacked_name};
@@ -97,7 +98,7 @@ impl Source {
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()))
             .chain(options.iter().map(|(name, value)| (name.as_str(), value.as_str())))
-            .collect();
+            .collect_map();
         let is_s3 = is_s3(forced_getter, &url, &all);
         let is_git = match (forced_getter, url.scheme()) {
             _ if is_s3 => false,

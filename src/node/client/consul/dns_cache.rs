@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use stead_model::Index;
 use stead_model::consul::{Query, Request, Response};
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::CollectMap as _;
 
 use super::Consul;
 use crate::discovery::dns::{CatalogMiss, CatalogResult};
@@ -62,7 +63,8 @@ impl CatalogSnapshot {
     pub(crate) async fn take(cache: &QueryCache<Consul>) -> Self {
         let cached = cache.results().into_iter();
         let cached = cached.filter_map(|(request, result)| Some((request, result.ok()?)));
-        let mut results: BTreeMap<_, _> = cached.map(|(key, it)| (key, (*it).clone())).collect();
+        let mut results: BTreeMap<_, _> =
+            cached.map(|(key, it)| (key, (*it).clone())).collect_map();
         let rest = async {
             fetch_missing(cache.source(), vec![Query::Services, Query::Nodes], &mut results).await;
             let Some(Response::Services(all)) = results.get(&Query::Services.into()) else {

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde_json::json;
 use stead_model::device::{Attribute, Instance};
 use stead_model::node::NodeDevice;
+use stead_sys::sort::Order as _;
 
 use super::usage::Reading;
 
@@ -110,7 +111,7 @@ pub(super) fn merge(
         }
     }
     all.truncate(MAX_DEVICES);
-    all.sort_by(|a, b| {
+    all.order_by(|a, b| {
         (&a.vendor, a.instance.index, a.id()).cmp(&(&b.vendor, b.instance.index, b.id()))
     });
     all

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use stead_model::{Allocation, CheckStatus, ClientStatus, ServiceRegistration};
+use stead_sys::sort::Order as _;
 
 /// Returns the registrations whose checks pass, except those on disconnected nodes.
 fn usable<'a>(
@@ -22,7 +23,7 @@ pub fn instances<'a>(
     name: &str,
 ) -> Vec<ServiceRegistration> {
     let mut found: Vec<_> = usable(allocs).filter(|s| s.service_name == name).collect();
-    found.sort_by(|a, b| a.id.cmp(&b.id));
+    found.order_by(|a, b| a.id.cmp(&b.id));
     found
 }
 

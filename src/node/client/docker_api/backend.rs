@@ -12,6 +12,7 @@ use stead_driver::TaskHandle;
 use stead_model::allocation::TaskPhase;
 use stead_model::container::{Hold, keeps_containers};
 use stead_model::{Allocation, Index, JobKey, TaskState, Timestamp};
+use stead_sys::sort::Order as _;
 use tokio::sync::watch;
 
 use super::{describe, project, status, usage};
@@ -149,7 +150,7 @@ impl Backend for NodeBackend {
         }
         // A name has one container, so a successor appears once its predecessor has exited. Traefik
         // drops a router that two containers define differently.
-        containers.sort_by_key(|(.., it)| (it.state != State::Running, it.spec.created));
+        containers.order_by_key(|(.., it)| (it.state != State::Running, it.spec.created));
         let mut names = BTreeSet::new();
         let first = |(job, namespace, it): (_, _, Container)| {
             names.insert((job, namespace, it.spec.name.clone())).then_some(it)

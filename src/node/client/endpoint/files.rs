@@ -15,6 +15,7 @@ use nix::sys::stat::{FileStat, Mode, SFlag, fstat};
 use stead_driver::logs::times;
 use stead_model::Timestamp;
 use stead_sys::fs::{open_beneath, reopen_regular_file};
+use stead_sys::sort::Order as _;
 
 use super::file_info::{content_type, go_mode};
 use crate::alloc::dir::AllocDir;
@@ -65,7 +66,7 @@ pub(super) fn list(dir: &AllocDir, path: &str) -> Result<Vec<FileInfo>, ClientEr
             found.push(info(&name.to_string_lossy(), &stat));
         }
     }
-    found.sort_by(|a, b| a.name.cmp(&b.name));
+    found.order_by(|a, b| a.name.cmp(&b.name));
     Ok(found)
 }
 

@@ -20,6 +20,8 @@ pub use network::{Address, Interface, addresses};
 pub use selection::AddressSelection;
 pub(crate) use volumes::is_on_network_share;
 
+use stead_sys::sort::CollectMap as _;
+
 use super::config::{ClientConfig, HostNetwork, HostVolume};
 use crate::volume::guard::KnownDisks;
 
@@ -123,7 +125,7 @@ fn available_volumes(config: &ClientConfig) -> BTreeMap<String, HostVolume> {
         found.is_ok()
     };
     let available = config.host_volumes.iter().filter(exists);
-    available.map(|(name, volume)| (name.clone(), volume.clone())).collect()
+    available.map(|(name, volume)| (name.clone(), volume.clone())).collect_map()
 }
 
 /// Like [`detect`], and includes the volumes whose disk is not mounted or does not respond. Their

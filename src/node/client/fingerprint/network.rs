@@ -9,6 +9,7 @@ use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
 use stead_network::floating;
+use stead_sys::sort::Order as _;
 use stead_template::data_source::InterfaceAddress;
 
 use crate::config::HostNetwork;
@@ -66,7 +67,7 @@ pub(super) fn detect(configured: &str, networks: &BTreeMap<String, HostNetwork>)
         }
     }
     let mut list: Vec<Interface> = interfaces.into_values().collect();
-    list.sort_by_key(|interface| interface.name != default);
+    list.order_by_key(|interface| interface.name != default);
     list
 }
 
@@ -82,7 +83,7 @@ pub(super) fn addresses_by_interface() -> BTreeMap<String, Vec<IpAddr>> {
         }
     }
     for ips in found.values_mut() {
-        ips.sort_by_key(IpAddr::is_ipv6);
+        ips.order_by_key(IpAddr::is_ipv6);
     }
     found
 }

@@ -9,6 +9,8 @@ use std::io::{self, BufReader, Read};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use stead_sys::sort::Order as _;
+
 use super::format::{self, Encoder, FRAME_HEADER_BYTES, MAGIC, MAX_PAYLOAD_BYTES, Sample};
 
 pub(super) const SEGMENT_SECS: u64 = 3_600;
@@ -90,7 +92,7 @@ fn prune(dir: &Path, hour: u64) -> io::Result<()> {
     };
     let hours = fs::read_dir(dir)?.flatten().filter_map(hour_of);
     let mut others: Vec<u64> = hours.filter(|other| *other != hour).collect();
-    others.sort_unstable_by_key(|other| (other.abs_diff(hour), *other));
+    others.order_by_key(|other| (other.abs_diff(hour), *other));
     for other in others.into_iter().skip(MAX_SEGMENTS - 1) {
         match fs::remove_file(path(dir, other)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

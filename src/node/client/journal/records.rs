@@ -8,6 +8,7 @@ use std::sync::Arc;
 use rusqlite::Connection;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stead_sys::sort::CollectMap as _;
 use tokio::sync::oneshot;
 
 use super::{Journal, JournalError, Key, Waiter};
@@ -73,7 +74,7 @@ impl Journal {
         found
             .take_while(|((of, _), _)| of == kind)
             .filter_map(|((_, key), body)| Some((key.clone(), decode(kind, key, body)?)))
-            .collect()
+            .collect_map()
     }
 
     async fn commit_record(

@@ -7,6 +7,7 @@ use stead_model::handover::HandoverPhase;
 use stead_model::project::{self, Condition, Dependency};
 use stead_model::startup::{self, OPTIONAL_META, SKIPPED_META};
 use stead_model::{AllocId, Allocation, ClientStatus};
+use stead_sys::sort::CollectMap as _;
 
 /// State of a task, as far as its dependents are concerned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,7 +121,7 @@ impl Neighbours<'_> {
         let known = self.local.values().map(|instance| &instance.alloc).chain(self.assigned);
         // The servers' copy comes last, and is at least as new.
         let mut peers: BTreeMap<&AllocId, &Arc<Allocation>> =
-            known.filter(is_peer).map(|alloc| (&alloc.id, alloc)).collect();
+            known.filter(is_peer).map(|alloc| (&alloc.id, alloc)).collect_map();
         peers.retain(|_, alloc| {
             !alloc.is_server_terminal()
                 && alloc.next_allocation.is_empty()

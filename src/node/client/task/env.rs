@@ -12,6 +12,7 @@ use std::sync::LazyLock;
 
 use stead_model::allocation::AllocNetworkStatus;
 use stead_model::{Allocation, Job, Node, Task, TaskGroup, connect, cpuset, credential};
+use stead_sys::sort::CollectMap as _;
 use stead_sys::text::excerpt;
 
 use super::interpolate::Interpolator;
@@ -169,7 +170,7 @@ pub fn environment(inputs: &EnvInputs<'_>) -> BTreeMap<String, String> {
         .iter()
         .map(|(name, value)| (interpolator.fill(name), interpolator.fill(value)));
     env.extend(until_full(task_env));
-    env.into_iter().map(|(name, value)| (sanitize_name(name), value)).collect()
+    env.into_iter().map(|(name, value)| (sanitize_name(name), value)).collect_map()
 }
 
 /// Stops after the variable that exceeds the total limit, which [`check`] then reports.

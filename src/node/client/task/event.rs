@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use stead_model::notice;
 use stead_model::{Nanos, TaskEvent, Timestamp, duration};
+use stead_sys::sort::CollectMap as _;
 
 /// A task event without a timestamp. [`TaskEventKind::at`] adds one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -219,7 +220,7 @@ impl TaskEventKind {
     /// Builds the event with the given timestamp.
     pub fn at(&self, time: Timestamp) -> TaskEvent {
         let details: BTreeMap<String, String> =
-            self.details().into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+            self.details().into_iter().map(|(key, value)| (key.to_owned(), value)).collect_map();
         TaskEvent {
             kind: self.kind().to_owned(),
             time,

@@ -9,6 +9,7 @@ use stead_image::Digest;
 use stead_model::reason::EventReason;
 use stead_model::task::Template;
 use stead_model::{Allocation, Timestamp};
+use stead_sys::sort::CollectMap as _;
 use stead_sys::text::{self, EncodingError};
 use stead_sys::watchdog;
 use stead_template::{
@@ -307,7 +308,7 @@ impl RenderPass {
 
     /// Returns the digest of each file, by destination.
     pub(super) fn digests(&self) -> BTreeMap<String, String> {
-        self.files.iter().map(|file| (file.destination.clone(), file.digest.clone())).collect()
+        self.files.iter().map(|file| (file.destination.clone(), file.digest.clone())).collect_map()
     }
 
     /// Returns the files that the templates read.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use stead_model::vault;
+use stead_sys::sort::Order as _;
 use stead_template::{DataResult, DataSource as _, Dependencies, Dependency, ExternalData};
 
 use super::external_cache;
@@ -64,7 +65,7 @@ impl Secrets {
 
     fn of(items: Vec<Item>) -> Self {
         let mut values: Vec<String> = items.into_iter().map(|(_, value)| value).collect();
-        values.sort_by_key(|value| std::cmp::Reverse(value.len()));
+        values.order_by_key(|value| std::cmp::Reverse(value.len()));
         Self(values)
     }
 

@@ -14,6 +14,7 @@ use stead_model::container::keeps_containers;
 use stead_model::ephemeral_disk::is_sticky;
 use stead_model::trash::TrashEntry;
 use stead_model::{Allocation, JobType};
+use stead_sys::sort::Order as _;
 use stead_trash::{Record, Trash};
 
 use stead_sys::{remove_tree, tree};
@@ -141,7 +142,7 @@ impl ClientEndpoint {
             waiting.path.clone_from(&waiting.slot);
         }
         all.retain(|it| it.path.symlink_metadata().is_ok_and(|meta| meta.is_dir()));
-        all.sort_by_key(|it| (it.slot.clone(), std::cmp::Reverse(it.alloc.create_index)));
+        all.order_by_key(|it| (it.slot.clone(), std::cmp::Reverse(it.alloc.create_index)));
         all.dedup_by(|older, newer| older.slot == newer.slot);
         all
     }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use stead_driver::{HostMount, HostSource, Plan, TaskContext};
 use stead_model::{AllocId, Allocation};
 use stead_sys::clock::unix_nanos;
+use stead_sys::sort::Order as _;
 use stead_sys::tasks::blocking;
 
 use crate::ClientEndpoint;
@@ -248,7 +249,7 @@ pub(crate) async fn release(client: &ClientContext, alloc: &AllocId) {
         writers.edit(Path::new(dir), |record| record.close(alloc, unix_nanos()));
     }
     let mut unused: Vec<_> = all.iter().filter(|(_, record)| record.allocs.is_empty()).collect();
-    unused.sort_by_key(|(_, record)| record.periods.last().map(|period| period.1));
+    unused.order_by_key(|(_, record)| record.periods.last().map(|period| period.1));
     unused.truncate(all.len().saturating_sub(MAX_RECORDS));
     for (dir, _) in unused {
         // The journal retries a failed write by itself.

@@ -23,6 +23,8 @@ mod vault;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use stead_sys::sort::CollectMap as _;
+
 /// Tokens and secrets of a task. `Debug` prints only their number.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct TaskCredentials {
@@ -42,7 +44,7 @@ impl TaskCredentials {
     /// Returns `environment` with the secret values added, for interpolation.
     pub fn among(&self, environment: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let both = environment.iter().chain(&self.secrets);
-        both.map(|(name, value)| (name.clone(), value.clone())).collect()
+        both.map(|(name, value)| (name.clone(), value.clone())).collect_map()
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
+use stead_sys::sort::CollectMap as _;
 
 use super::caps::{self, CapabilityRequest};
 use super::plan::{ContainerFlag, ContainerPlan, Root};
@@ -46,7 +47,7 @@ pub(super) fn host_dirs(plan: &ContainerPlan) -> BTreeMap<PathBuf, PathBuf> {
     // A path below a bind mount could lead through one of the host's symlinks, and out of the root.
     let is_nested =
         |path: &Path| path.ancestors().skip(1).any(|it| plan.chroot_env.contains_key(it));
-    plan.chroot_env.clone().into_iter().filter(|(target, _)| !is_nested(target)).collect()
+    plan.chroot_env.clone().into_iter().filter(|(target, _)| !is_nested(target)).collect_map()
 }
 
 /// Whether a task that is not root can use a capability that it was granted. The other default ones

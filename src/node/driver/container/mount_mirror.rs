@@ -16,6 +16,7 @@ use nix::sched::{CloneFlags, setns};
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::{ForkResult, fchdir, fork};
 use serde::{Deserialize, Serialize};
+use stead_sys::sort::Order as _;
 
 use super::rootfs;
 use crate::shim::state_files::StateDir;
@@ -213,7 +214,7 @@ fn changes(before: &[Submount], now: &[Submount]) -> (Vec<PathBuf>, Vec<PathBuf>
         }
     }
     let mut removed: Vec<PathBuf> = removed.into_iter().map(|mount| mount.path.clone()).collect();
-    removed.sort_by(|one, other| other.cmp(one));
+    removed.order_by(|one, other| other.cmp(one));
     added.sort();
     (removed, added)
 }

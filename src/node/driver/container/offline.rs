@@ -9,6 +9,7 @@ use nix::fcntl::{Flock, FlockArg, OFlag};
 use nix::mount::{MsFlags, mount};
 use nix::sys::stat::Mode;
 use stead_sys::fs::{Resolve, make_dirs, open_in_root};
+use stead_sys::sort::Order as _;
 
 use super::plan::{ContainerFlag, ContainerPlan};
 use super::{rootfs, setup};
@@ -33,7 +34,7 @@ pub(crate) fn mount_files(
         return Err("the container is starting or stopping; hint: try again".to_owned());
     }
     let (root, mut mounts) = setup::stage_files(plan, context, &layer)?;
-    mounts.sort_by_key(|(_, target)| target.components().count());
+    mounts.order_by_key(|(_, target)| target.components().count());
     for (source, target) in mounts {
         bind(&root, &source, &target).map_err(failed_to(format!("mount {}", target.display())))?;
     }

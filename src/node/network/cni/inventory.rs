@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future::join_all;
+use stead_sys::sort::CollectMap as _;
 use stead_sys::text::{escape_controls, has_extension};
 
 use super::config::{self, MAX_FILE_BYTES, NetworkList};
@@ -140,7 +141,7 @@ impl Inventory {
         let probes = self.programs.iter().map(|(name, (path, _))| query_version(name, path));
         let found = join_all(probes).await;
         let versions: BTreeMap<String, PluginVersion> =
-            self.programs.keys().cloned().zip(found).collect();
+            self.programs.keys().cloned().zip(found).collect_map();
         for entry in self.networks.values_mut().filter(|entry| entry.error.is_none()) {
             entry.error = negotiate(&mut entry.config, &versions).err();
         }

@@ -21,6 +21,7 @@ use std::io;
 
 pub(crate) use copies::Copies;
 use encode::TableLifetime;
+use stead_sys::sort::Order as _;
 
 use super::docker_bridge::Rule;
 use super::nfnetlink::Netlink;
@@ -197,7 +198,7 @@ fn by_map<'a>(
     encode: fn(&str, rules::Map, &[Element]) -> Vec<Message>,
 ) -> Vec<Message> {
     let mut sorted: Vec<Element> = elements.into_iter().copied().collect();
-    sorted.sort_by_key(|element| element.map);
+    sorted.order_by_key(|element| element.map);
     let maps = sorted.chunk_by(|one, two| one.map == two.map);
     maps.flat_map(|chunk| encode(table, chunk[0].map, chunk)).collect()
 }

@@ -9,6 +9,7 @@ use stead_compose::catalog::HEADER_KEY;
 use stead_compose::project::Service;
 use stead_compose::record::{Definition, MAIN_FILE};
 use stead_compose::{LoadOptions, MemoryFiles};
+use stead_sys::sort::CollectMap as _;
 use stead_sys::text::excerpt;
 
 use self::helpers::{Expander, MAX_HOSTS};
@@ -71,7 +72,7 @@ impl Template {
         let env: Vec<String> = tables.flat_map(|table| env_lines(&table["env"])).collect();
         let variables = root["variables"].as_object().into_iter().flatten();
         let variables: BTreeMap<_, _> =
-            variables.map(|(name, it)| (name.clone(), text(it))).collect();
+            variables.map(|(name, it)| (name.clone(), text(it))).collect_map();
         if variables.len() + domains.len() + env.len() + mounts.len() > MAX_ITEMS {
             return Err(format!("template.toml has more than {MAX_ITEMS} items"));
         }
@@ -117,7 +118,7 @@ impl Template {
         definition.files.0.insert(MAIN_FILE.to_owned(), compose.clone());
         let services = load(project, &definition)?.project.services;
         let dumps: BTreeMap<_, _> =
-            services.iter().filter_map(|it| Some((&it.name, dump(it)?))).collect();
+            services.iter().filter_map(|it| Some((&it.name, dump(it)?))).collect_map();
         let shown: Vec<&String> =
             definition.values.0.keys().filter(|name| name.contains("ADMIN")).collect();
         let header = json!({ HEADER_KEY: {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value as Json;
 use stead_model::update_policy as policy;
 use stead_model::{duration, job_meta, sleep, standby};
+use stead_sys::sort::CollectMap as _;
 
 use super::Context;
 use super::hcl::Value;
@@ -47,7 +48,7 @@ pub(super) fn standby_meta(cx: &mut Context<'_>) -> Vec<(String, Value)> {
         keys.filter_map(|(key, name)| Some((key, name, project.extensions.get(name)?)))
     };
     let meta: BTreeMap<_, _> =
-        given().map(|(key, _, it)| (key.to_owned(), text(&it.value))).collect();
+        given().map(|(key, _, it)| (key.to_owned(), text(&it.value))).collect_map();
     if let Err(invalid) = standby::Settings::parse(&meta)
         && let Some((_, name, extension)) = given().find(|it| it.0 == invalid.key)
     {

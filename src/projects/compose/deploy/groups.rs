@@ -10,6 +10,7 @@ use stead_model::named_volume::named_mounts;
 use stead_model::project::DEPENDS_ON_META;
 use stead_model::startup::{SKIPPED_META, START_META};
 use stead_model::{Job, Task};
+use stead_sys::sort::CollectMap as _;
 use stead_view::JobPlan;
 
 use super::differences::Diff;
@@ -247,8 +248,11 @@ pub(super) fn changes(
     plan: &JobPlan,
     diff: &Diff,
 ) -> BTreeMap<String, Change> {
-    let mut changes: BTreeMap<_, _> =
-        stored.into_iter().flat_map(tasks).map(|it| (it.name.clone(), Change::Remove)).collect();
+    let mut changes: BTreeMap<_, _> = stored
+        .into_iter()
+        .flat_map(tasks)
+        .map(|it| (it.name.clone(), Change::Remove))
+        .collect_map();
     for group in list(job, "TaskGroups") {
         let is_edited = diff.group(name(group)).is_some_and(Diff::is_edit);
         let updates = plan.annotations.desired_tg_updates.get(name(group));

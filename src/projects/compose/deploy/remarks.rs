@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use stead_model::{Items, Job, grant, image_pin};
 use stead_sys::error::split_hint;
+use stead_sys::sort::Order as _;
 
 use super::{Change, Plan};
 use crate::convert::Options;
@@ -86,7 +87,7 @@ impl Plan {
         }
         let mut seen = BTreeSet::new();
         all.retain(|it| seen.insert(it.clone()));
-        all.sort_by_key(|it| !it.location.file.is_empty());
+        all.order_by_key(|it| !it.location.file.is_empty());
         all
     }
 

@@ -14,6 +14,7 @@ use stead_model::handover::OVERLAP_META;
 use stead_model::project::COMPLETION_META;
 use stead_model::startup::{self, START_META};
 use stead_model::{ClientStatus, DesiredStatus};
+use stead_sys::sort::{CollectMap as _, Order as _};
 use stead_view::JobPlan;
 
 use super::differences::Diff;
@@ -187,8 +188,8 @@ impl Starts<'_> {
     /// Returns the allocation of each replica that runs, or else its last one.
     fn last_allocs(&self, group: &str) -> Vec<&AllocTasks> {
         let mut own: Vec<_> = self.allocs.iter().filter(|it| it.task_group == group).collect();
-        own.sort_by_key(|it| (it.desired_status == DesiredStatus::Run, it.create_index));
-        let last: BTreeMap<_, _> = own.into_iter().map(|it| (&it.name, it)).collect();
+        own.order_by_key(|it| (it.desired_status == DesiredStatus::Run, it.create_index));
+        let last: BTreeMap<_, _> = own.into_iter().map(|it| (&it.name, it)).collect_map();
         last.into_values().collect()
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use sha2::{Digest as _, Sha256};
+use stead_sys::sort::Order as _;
 
 use super::context::Context;
 use super::node::{Node, Value};
@@ -121,7 +122,7 @@ fn read(cx: &mut Context<'_>, named: &[String]) -> Result<Option<Rendered>, Diag
         make_relative(&mut root, &cx.scope.directory);
     }
     let mut services: Vec<_> = root.entries_of("services").collect();
-    services.sort_by_key(|(_, node)| node.order);
+    services.order_by_key(|(_, node)| node.order);
     let services = services.into_iter().map(|(name, _)| name.clone()).collect();
     let values = cx.scope.variables.iter();
     let environment = values.map(|(name, it)| (name.clone(), it.as_str().to_owned())).collect();

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stead_sys::sort::{CollectMap as _, Order as _};
+
 use super::context::Context;
 use super::node::{Node, Value};
 use super::resolve::VARIABLE_VALUE;
@@ -15,7 +17,7 @@ use crate::{Diagnostic, Location, Project, Text};
 /// Returns the project without its files and disabled services.
 pub(super) fn project(cx: &mut Context<'_>, root: &Node) -> Project {
     let mut nodes: Vec<_> = root.entries_of("services").collect();
-    nodes.sort_by_key(|(_, node)| node.order);
+    nodes.order_by_key(|(_, node)| node.order);
     let enabled: BTreeSet<&str> = nodes.iter().map(|(name, _)| name.as_str()).collect();
     let mut services: Vec<_> = nodes.iter().map(|(name, node)| service(cx, name, node)).collect();
     let mut containers = BTreeMap::new();
@@ -83,14 +85,16 @@ fn texts(node: &Node, key: &str) -> Vec<Text> {
 }
 
 pub(super) fn text_map(node: &Node, key: &str) -> TextMap {
-    node.entries_of(key).filter_map(|(name, child)| Some((name.clone(), child.scalar()?))).collect()
+    node.entries_of(key)
+        .filter_map(|(name, child)| Some((name.clone(), child.scalar()?)))
+        .collect_map()
 }
 
 fn extensions(node: &Node) -> BTreeMap<String, Extension> {
     let entries = node.entries().filter(|(key, _)| key.starts_with("x-"));
     let extension =
         |child: &Node| Extension { location: child.key.clone(), value: output::json(child) };
-    entries.map(|(key, child)| (key.clone(), extension(child))).collect()
+    entries.map(|(key, child)| (key.clone(), extension(child))).collect_map()
 }
 
 /// Returns the extensions of `node`, and the tree of the keys that `is_kept` selects.

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
+use stead_sys::sort::CollectMap as _;
 
 use super::{Extension, Part, Project, Service, Source, Text, TextMap, Variable};
 use crate::Location;
@@ -103,7 +104,7 @@ impl<'a> Key<'a> {
 
     /// Returns the strings of a mapping, without the entries that are null.
     pub fn text_map(self) -> TextMap {
-        self.entries().filter_map(|(name, key)| Some((name.to_owned(), key.text()?))).collect()
+        self.entries().filter_map(|(name, key)| Some((name.to_owned(), key.text()?))).collect_map()
     }
 
     pub fn bool(self) -> Option<bool> {

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use stead_model::{Items, Job};
+use stead_sys::sort::CollectMap as _;
 
 use crate::catalog::{DOMAIN_VALUE, GIT_LOGINS_VALUE, Header, LOGIN_VALUE};
 use crate::convert::Options;
@@ -161,7 +162,7 @@ pub fn edits(definition: &Definition) -> BTreeMap<String, Option<String>> {
     let (own, source) = (&definition.values.0, &definition.source_values.0);
     let changed =
         own.keys().chain(source.keys()).filter(|name| own.get(*name) != source.get(*name));
-    changed.map(|name| (name.clone(), own.get(name).cloned())).collect()
+    changed.map(|name| (name.clone(), own.get(name).cloned())).collect_map()
 }
 
 /// The names of the values that were edited in the record, and that differ in the directory.

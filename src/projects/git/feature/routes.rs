@@ -10,6 +10,7 @@ use stead_model::acl::{Permission, Secret};
 use stead_plan::risk::Consent;
 use stead_sys::error::ErrorKind;
 use stead_sys::ids;
+use stead_sys::sort::Order as _;
 use stead_view::git::{Deployment, Log, Repository};
 
 use super::leader::resolve_alert;
@@ -64,7 +65,7 @@ fn projects(git: &Git) -> NodeApiResult<Vec<Summary>> {
 fn list(git: &Git, request: FeatureRequest<'_>) -> NodeApiResult<FeatureResponse> {
     let (mut all, projects) = (record::all(&git.store()?)?, projects(git)?);
     all.retain(|record| request.includes_namespace(&record.namespace));
-    all.sort_by_key(Record::project_key);
+    all.order_by_key(Record::project_key);
     let described = all.into_iter().map(|record| describe(git, request, record, &projects));
     respond(&described.collect::<NodeApiResult<Vec<_>>>()?)
 }

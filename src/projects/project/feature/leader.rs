@@ -11,6 +11,7 @@ use stead_state::{JobClass, RowTable, Table, Topic};
 use stead_sys::backoff::Backoff;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::CollectMap as _;
 
 use crate::adopt::{can_have_record, catch_up};
 use crate::follow::settle;
@@ -101,5 +102,5 @@ fn jobs(store: &Store) -> BTreeMap<JobKey, u64> {
         .jobs_of_class(JobClass::Project)
         .filter(|job| can_have_record(job))
         .map(|job| (job.key(), job.job_modify_index))
-        .collect()
+        .collect_map()
 }

@@ -20,6 +20,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use stead_routes::acme_settings::{AcmeSettings, ChallengeKind};
+use stead_sys::sort::Order as _;
 
 use crate::challenges::{self, Findings};
 use crate::explain::OrderError;
@@ -382,7 +383,7 @@ impl Decision<'_> {
             self.slot.probe_at = self.slot.probe_at.min(until);
             return wait(progress, failure, Next::At(self.slot.probe_at));
         }
-        challenges.sort_by_key(|kind| Some(*kind) != progress.challenge);
+        challenges.order_by_key(|kind| Some(*kind) != progress.challenge);
         // Let's Encrypt allows five failed validations an hour. The quick retries use one each,
         // which leaves one for the order after the fix.
         if !has_changed && matches!(progress.attempts, 1 | 2) {

@@ -11,6 +11,7 @@ use stead_http::Body;
 use stead_http::middleware::forward::Destination;
 use stead_model::{Index, Node, NodeStatus};
 use stead_network::local_peer::host_addresses;
+use stead_sys::sort::Order as _;
 use tokio::time::timeout;
 
 use super::Ingress;
@@ -108,7 +109,7 @@ impl Ingress {
         };
         let (own, mut reports) = tokio::join!(own, join_all(others));
         reports.extend(own);
-        reports.sort_by(|a, b| a.node.name.cmp(&b.node.name));
+        reports.order_by(|a, b| a.node.name.cmp(&b.node.name));
         reports
     }
 

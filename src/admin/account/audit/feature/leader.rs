@@ -9,6 +9,7 @@ use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::MAINTENANCE_NAMESPACE;
 use stead_model::audit::{Channel, Entry, Event, Outcome, PREFIX};
+use stead_sys::sort::Order as _;
 use stead_sys::text::escape_controls;
 
 /// Each batch writes its last page again, so pages are small.
@@ -113,7 +114,7 @@ pub(super) fn read(store: &Store) -> NodeApiResult<Vec<Entry>> {
     let mut seen = BTreeSet::new();
     let mut entries: Vec<Entry> =
         pages.into_values().flatten().filter(|entry| seen.insert(entry.id.clone())).collect();
-    entries.sort_by(|a, b| (b.time, &b.id).cmp(&(a.time, &a.id)));
+    entries.order_by(|a, b| (b.time, &b.id).cmp(&(a.time, &a.id)));
     Ok(entries)
 }
 

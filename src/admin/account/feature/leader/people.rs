@@ -7,6 +7,7 @@ use stead_feature::{Grant, Store, fail, now};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::ids;
+use stead_sys::sort::Order as _;
 use stead_sys::text::excerpt;
 use stead_view::account::{User, UserLink};
 
@@ -61,7 +62,7 @@ impl Request {
 
 pub(crate) fn list(store: &Store) -> NodeApiResult<Vec<User>> {
     let mut all = Record::all(store)?;
-    all.sort_by_key(|it| (it.is_invitation(), it.name.to_ascii_lowercase()));
+    all.order_by_key(|it| (it.is_invitation(), it.name.to_ascii_lowercase()));
     Ok(all.iter().filter(|it| !it.has_expired(store)).map(|it| it.view(store)).collect())
 }
 

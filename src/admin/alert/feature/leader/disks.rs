@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use stead_feature::{Store, now};
 use stead_model::{Node, NodeStatus};
+use stead_sys::sort::Order as _;
 
 use crate::detect::disks::{self, Disk};
 use crate::feature::Alerts;
@@ -28,7 +29,7 @@ pub(crate) async fn watch(cx: &Alerts, store: &Store) {
             }
         }
         // A host that was installed again has an old node of the same name, without a report.
-        hosts.sort_by(|a, b| (&a.0, a.1.is_none()).cmp(&(&b.0, b.1.is_none())));
+        hosts.order_by(|a, b| (&a.0, a.1.is_none()).cmp(&(&b.0, b.1.is_none())));
         hosts.dedup_by(|a, b| a.0 == b.0);
         cx.journal.edit(store, |ledger| disks::scan(ledger, &hosts, now()));
         tokio::time::sleep(INTERVAL).await;

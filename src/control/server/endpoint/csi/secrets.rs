@@ -7,6 +7,7 @@ use stead_model::csi::{
 use stead_model::volume::MountOptions;
 use stead_model::{Items, VariableKey};
 use stead_state::Operation;
+use stead_sys::sort::Order as _;
 use stead_sys::text::escape_controls;
 
 use crate::{Server, ServerError};
@@ -73,7 +74,7 @@ impl Credentials {
             self.secrets.0.values().map(String::as_str).chain(values).collect();
         hidden.retain(|value| value.len() >= MIN_REDACTED_BYTES);
         // One value may contain another.
-        hidden.sort_by_key(|value| std::cmp::Reverse(value.len()));
+        hidden.order_by_key(|value| std::cmp::Reverse(value.len()));
         let text =
             hidden.iter().fold(error.to_owned(), |text, value| text.replace(value, REDACTED));
         escape_controls(&text, &[]).chars().take(MAX_ERROR_CHARS).collect()

@@ -9,6 +9,7 @@ use stead_model::volume_use::needs_own_copies;
 use stead_model::{AllocId, Allocation, NodeId, NodeStatus, image_volume, named_volume};
 use stead_state::State;
 use stead_state::host_volumes::record_key;
+use stead_sys::sort::Order as _;
 
 use super::outdated::OutdatedVolumes;
 use super::spec;
@@ -121,7 +122,7 @@ impl Server {
 fn decide(state: &State, wanted: &HostVolume, may_copy: bool) -> Option<FirstUse> {
     let namesakes = state.host_volumes(&wanted.namespace).filter(|one| one.name == wanted.name);
     let (mut named, ordinary): (Vec<_>, Vec<_>) = namesakes.partition(HostVolume::is_named);
-    named.sort_by_key(|volume| volume.create_index);
+    named.order_by_key(|volume| volume.create_index);
     // The record that this request has just written yields to any older one.
     let is_contested = !may_copy && named.first().is_some_and(|first| first.id != wanted.id);
     let is_usable =

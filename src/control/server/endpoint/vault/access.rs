@@ -14,6 +14,7 @@ use stead_model::acl::{Acl, AclPolicy, Permission};
 use stead_model::vault::{Block, DEFAULT_ROLE, Query, acl_name, job_acl_name, shell_word};
 use stead_model::{Job, VariableKey};
 use stead_state::State;
+use stead_sys::sort::{CollectMap as _, Order as _};
 
 use super::store::variable_key;
 use crate::secrets::implicit_acl;
@@ -30,7 +31,7 @@ pub fn policies_of_role(state: &State, name: &str) -> Vec<Arc<AclPolicy>> {
     let links = roles.into_iter().flatten().flat_map(|role| &role.policies);
     let mut policies = policies_named(state, name);
     policies.extend(links.filter_map(|link| state.acl_policy(&link.name)).cloned());
-    policies.sort_by(|a, b| a.name.cmp(&b.name));
+    policies.order_by(|a, b| a.name.cmp(&b.name));
     policies.dedup_by(|a, b| a.name == b.name);
     policies
 }
@@ -78,7 +79,7 @@ impl TaskAccess {
         };
         let granted = state.acl_policies().filter(is_granted);
         let granted: BTreeMap<_, _> =
-            granted.map(|policy| (policy.name.clone(), Arc::clone(policy))).collect();
+            granted.map(|policy| (policy.name.clone(), Arc::clone(policy))).collect_map();
         let effective = named.iter().flat_map(|(_, policies)| policies);
         let effective = acl(effective.filter(|policy| granted.contains_key(&policy.name)));
         let (namespace, job_id) = (namespace.to_owned(), job_id.to_owned());

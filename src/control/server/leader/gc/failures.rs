@@ -13,6 +13,7 @@ use stead_model::{
     JobStatus, Nanos, Timestamp,
 };
 use stead_state::State;
+use stead_sys::sort::Order as _;
 
 use crate::set_aside;
 
@@ -50,7 +51,7 @@ impl RecentFailures {
                 .allocs_by_job(&key)
                 .filter(|alloc| has_failed(job, alloc) && is_recent(alloc.modify_time))
                 .collect();
-            failed.sort_by_key(|alloc| Reverse(alloc.create_index));
+            failed.order_by_key(|alloc| Reverse(alloc.create_index));
             found.allocs.extend(failed.iter().take(MAX_ALLOCS).map(|alloc| alloc.id.clone()));
             let deployment = state.latest_deployment(&key).filter(|deployment| {
                 deployment.status == DeploymentStatus::Failed && is_recent(deployment.modify_time)

@@ -22,6 +22,7 @@ use stead_model::{JobKey, Node};
 use stead_operation::{Lease, LeasedVolume};
 use stead_project::{Record, volumes_of};
 use stead_sys::error::{Error, ErrorKind};
+use stead_sys::sort::Order as _;
 use stead_sys::text::excerpt;
 use stead_view::{DataCopies, DataCopy, DataListing, DataSize, DataVolume, JobData};
 
@@ -125,7 +126,7 @@ async fn read_backups(cx: &Backups, store: &Store) -> NodeApiResult<(AllBackups,
             errors.push(format!("failed to read the backup target {}", settings.name));
         }
     }
-    all.sort_by_key(|(_, backup)| Reverse((backup.started, backup.index)));
+    all.order_by_key(|(_, backup)| Reverse((backup.started, backup.index)));
     Ok((all, errors))
 }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::Error;
+use stead_sys::sort::Order as _;
 use stead_sys::text::excerpt;
 use stead_view::{BackupConfig, BackupItem};
 
@@ -116,7 +117,7 @@ pub(super) fn history(store: &Store) -> NodeApiResult<History> {
 /// Stores the items of a backup. If they do not fit, those that were not saved come first.
 pub(super) async fn put_items(store: &Store, manifest: &Manifest) -> NodeApiResult<()> {
     let mut items: Vec<&Item> = manifest.items.iter().collect();
-    items.sort_by_key(|item| (item.status == Status::Saved, item.status == Status::Skipped));
+    items.order_by_key(|item| (item.status == Status::Saved, item.status == Status::Skipped));
     let mut bytes = 0;
     let fits = |item: &BackupItem| {
         bytes += history::json_bytes(item) + 1;

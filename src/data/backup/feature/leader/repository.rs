@@ -13,6 +13,7 @@ use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::Node;
 use stead_state::{Table, Topic};
 use stead_sys::error::{ErrorKind, split_hint};
+use stead_sys::sort::Order as _;
 use stead_sys::{remove_tree, tasks};
 
 use super::records::Settings;
@@ -57,7 +58,7 @@ pub(super) async fn read_for_restore(
 /// Returns all nodes, by name.
 pub(crate) fn nodes(store: &Store) -> Vec<Arc<Node>> {
     let mut nodes: Vec<Arc<Node>> = store.0.state().nodes().cloned().collect();
-    nodes.sort_by(|a, b| a.name.cmp(&b.name));
+    nodes.order_by(|a, b| a.name.cmp(&b.name));
     nodes
 }
 

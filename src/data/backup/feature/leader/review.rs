@@ -9,6 +9,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::Job;
 use stead_operation::Lease;
 use stead_sys::error::{Error, ErrorKind, split_hint};
+use stead_sys::sort::Order as _;
 use stead_sys::text::excerpt;
 use stead_view::BackupItem;
 
@@ -79,7 +80,7 @@ pub(super) async fn review(
     history.extend(own_backups(store, catalog));
     history.extend(baselines.iter().map(Past::from));
     // The sort is stable, so an acceptance stays ahead of its backup.
-    history.sort_by_key(|past| Reverse((past.manifest.started, past.manifest.index)));
+    history.order_by_key(|past| Reverse((past.manifest.started, past.manifest.index)));
 
     verdict::judge(backup, &history);
 

@@ -12,6 +12,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, Node, NodeId, NodeStatus};
 use stead_state::State;
 use stead_sys::error::{Error, ErrorKind};
+use stead_sys::sort::Order as _;
 use stead_sys::text::excerpt;
 use stead_view::{TrashEntry, TrashList};
 
@@ -33,7 +34,7 @@ pub(crate) async fn list(cx: &Backups, store: &Store) -> TrashList {
             Err(text) => all.errors.push(text),
         }
     }
-    all.entries.sort_by_key(|entry| entry.created);
+    all.entries.order_by_key(|entry| entry.created);
     all
 }
 

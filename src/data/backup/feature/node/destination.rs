@@ -9,6 +9,7 @@ use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
 use stead_sys::file_system::{FileSystem, FileSystems};
+use stead_sys::sort::Order as _;
 
 use super::journal::Entry;
 use super::survey::Survey;
@@ -129,7 +130,7 @@ pub(super) fn find<'a>(
         links.extend(resolved.missing);
         found.push(Destination { index, wanted, location, entry });
     }
-    found.sort_by(|one, other| one.entry.path.cmp(&other.entry.path));
+    found.order_by(|one, other| one.entry.path.cmp(&other.entry.path));
     // The snapshot of a volume has the symlinks within it.
     links.retain(|link| !found.iter().any(|it| link.path.starts_with(&it.entry.path)));
     Ok((found, links))

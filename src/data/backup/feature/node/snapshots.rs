@@ -13,6 +13,7 @@ use std::time::Duration;
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::Order as _;
 use stead_sys::tasks::{blocking, cpu_bound};
 use stead_sys::{quota, tree};
 use stead_trash::{Record, Trash, Worth, disk};
@@ -40,7 +41,7 @@ async fn select(local: &Local<'_>, selection: Selection) -> NodeApiResult<(Surve
     // A rollback would discard the host's writes to a volume that tasks only read.
     let mut selected: Vec<Volume> =
         selected.filter(|it| it.uses.is_empty() || it.is_written()).cloned().collect();
-    selected.sort_by(|one, other| one.real.cmp(&other.real));
+    selected.order_by(|one, other| one.real.cmp(&other.real));
     Ok((survey, selected))
 }
 
@@ -82,7 +83,7 @@ async fn open(
     for entry in wanted {
         operation.add(local, &survey, entry).await?;
     }
-    operation.entries.sort_by(|one, other| one.path.cmp(&other.path));
+    operation.entries.order_by(|one, other| one.path.cmp(&other.path));
     Ok((survey, operation))
 }
 
@@ -229,7 +230,7 @@ pub(super) async fn unfit(local: &Local<'_>, selection: Selection) -> NodeApiRes
         for (bytes, it, _) in &mut all {
             *bytes = mirror::needed_bytes(&it.path, &it.work_dir, &it.keep, None)?;
         }
-        all.sort_by_key(|(bytes, ..)| *bytes);
+        all.order_by_key(|(bytes, ..)| *bytes);
         let (mut budget, mut taken, mut unfit) =
             (Budget::default(), Vec::<(u64, Entry)>::new(), Vec::new());
         for (bytes, entry, host_path) in all {

@@ -12,6 +12,7 @@ use stead_client::volume::host::imported;
 use stead_driver::HostMount;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Allocation, JobType, image_volume};
+use stead_sys::sort::Order as _;
 use stead_sys::tasks::blocking;
 
 use super::{Local, dump, failed};
@@ -210,7 +211,7 @@ async fn take(
     writable.extend(escaped_dirs(local.client, saved).await);
     let writable = Arc::new(writable);
     let mut dumps: Vec<_> = local.client.running_tasks().iter().filter_map(dump_of).collect();
-    dumps.sort_by(|(one, ..), (other, ..)| one.name.cmp(&other.name));
+    dumps.order_by(|(one, ..), (other, ..)| one.name.cmp(&other.name));
     // The volumes of a paused container are saved instead, like those of a stopped one.
     dumps.retain(|(_, task, _)| purpose == Purpose::Backup && !task.handle.is_paused());
     let mut survey =

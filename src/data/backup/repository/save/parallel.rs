@@ -3,6 +3,8 @@
 use std::sync::Mutex;
 use std::thread;
 
+use stead_sys::sort::Order as _;
+
 use crate::error::{EngineError, Failure, Result};
 use crate::lock;
 
@@ -43,7 +45,7 @@ pub(super) fn map<S: Send, T, R: Send>(
             let panicked = |_| EngineError::new(Failure::Other, "a thread panicked");
             results.extend(thread.join().map_err(panicked)??);
         }
-        results.sort_by_key(|(at, _)| *at);
+        results.order_by_key(|(at, _)| *at);
         Ok(results.into_iter().map(|(_, result)| result).collect())
     })
 }

@@ -17,6 +17,7 @@ use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{Node, NodeType};
 use sha2::{Digest as _, Sha256};
 use stead_sys::mount_table::{self, fd_path, open_without_symlinks};
+use stead_sys::sort::Order as _;
 
 use super::model::{Entry, Key, Model, Stat, change_time, settled};
 use crate::error::Result;
@@ -146,7 +147,7 @@ impl Scan<'_> {
         let listed = unless_removed(fs::read_dir(fd_path(file)))?.into_iter().flatten();
         let listed = listed.map(|entry| entry.map(|entry| (entry.file_name(), entry)));
         let mut listed = listed.collect::<io::Result<Vec<_>>>()?;
-        listed.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        listed.order_by(|(one, _), (other, _)| one.cmp(other));
         // A listing can repeat a name that is recreated meanwhile.
         listed.dedup_by(|(one, _), (other, _)| one == other);
         let mut children = Vec::with_capacity(listed.len());

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 use stead_sys::fs::anonymous_file;
+use stead_sys::sort::Order as _;
 
 use super::packer::{Lane, Packer};
 use super::parallel;
@@ -75,7 +76,7 @@ impl Spool {
         let Chunks { file, bytes, places } = std::mem::take(&mut *lock(&self.chunks));
         let Some(file) = file else { return Ok(0) };
         let mut places = Vec::from_iter(places);
-        places.sort_unstable_by_key(|(_, place)| *place);
+        places.order_by_key(|(_, place)| *place);
         packer.meter.start(bytes);
         parallel::map(lanes, places.into_iter(), |lane, (id, (offset, length))| {
             let mut content = vec![0; length];

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use stead_sys::command::command;
 use stead_sys::escape::{ShellQuoted, ShellWord};
+use stead_sys::sort::Order as _;
 
 use super::ssh::{self, LOGIN_REJECTED, MemoryFile};
 use super::{Credentials, Sftp, is_public_key};
@@ -151,7 +152,7 @@ pub(in crate::target) fn host_keys(
     let arguments = ["-T", "15", "-t", "ed25519,ecdsa,rsa", "-p", &port, "--", host];
     let mut keys = public_keys(&run("ssh-keyscan", &arguments)?);
     // The order is Ed25519, ECDSA, RSA, as in `ssh`.
-    keys.sort_by_key(|key| (!key.starts_with("ssh-ed25519"), key.clone()));
+    keys.order_by_key(|key| (!key.starts_with("ssh-ed25519"), key.clone()));
     if keys.is_empty() {
         return Err(no_server(at));
     }

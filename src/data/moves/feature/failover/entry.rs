@@ -7,6 +7,7 @@ use stead_model::{Index, JobKey, NodeId};
 use stead_operation::phases::{FailoverPhase, Phase as _};
 use stead_state::State;
 use stead_state::records::Record;
+use stead_sys::sort::Order as _;
 use stead_view::{Failover, Move};
 
 use super::back::{Back, OldData};
@@ -66,7 +67,7 @@ impl Entry {
     /// Returns all failovers, the oldest first.
     pub(super) fn all(state: &State) -> Vec<Self> {
         let mut all: Vec<Self> = state.records::<Self>("").map(|row| row.value).collect();
-        all.sort_by_key(|entry| entry.plan.planned_index);
+        all.order_by_key(|entry| entry.plan.planned_index);
         all
     }
 

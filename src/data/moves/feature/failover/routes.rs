@@ -10,6 +10,7 @@ use stead_operation::feature::jobs::is_up as is_job_up;
 use stead_operation::phases::{FailoverPhase, Phase as _};
 use stead_state::State;
 use stead_sys::error::{Error, ErrorKind};
+use stead_sys::sort::CollectMap as _;
 use stead_sys::text::excerpt;
 use stead_view::{Failover, FailoverRequest, Move};
 
@@ -147,7 +148,7 @@ fn select_source(
 ) -> NodeApiResult<(NodeId, String)> {
     let (state, claims) = (store.0.state(), store.0.volume_claims(&job.key()));
     let mut nodes: BTreeMap<NodeId, String> =
-        sets.iter().map(|set| (set.source.clone(), set.source_name.clone())).collect();
+        sets.iter().map(|set| (set.source.clone(), set.source_name.clone())).collect_map();
     if nodes.is_empty() {
         let located = users::locate(&state, job, &claims).into_iter().flat_map(|it| it.nodes);
         nodes.extend(

@@ -16,6 +16,7 @@ use stead_state::host_volumes::record_key;
 use stead_state::records::{RECORD_TABLE, Record};
 use stead_state::volume_claims::{VOLUME_CLAIMS_TABLE, volume_claims_key};
 use stead_state::{Operation, State};
+use stead_sys::sort::CollectMap as _;
 
 use super::users::allocs_of;
 use crate::feature::journal::{Instance, Item, Journal};
@@ -54,9 +55,9 @@ pub(crate) enum Placement {
 /// Returns the writes that are missing for `placement`.
 pub(crate) fn changes(state: &State, journal: &Journal, placement: Placement) -> Vec<Operation> {
     let stored: BTreeMap<String, _> =
-        state.records::<Row>("").map(|row| (Row::row_key(&row.key), row)).collect();
+        state.records::<Row>("").map(|row| (Row::row_key(&row.key), row)).collect_map();
     let mut rows: BTreeMap<String, VolumeClaims> =
-        stored.iter().map(|(key, row)| (key.clone(), row.value.0.clone())).collect();
+        stored.iter().map(|(key, row)| (key.clone(), row.value.0.clone())).collect_map();
     for instance in &journal.instances {
         let claims = rows.entry(volume_claims_key(&instance.job)).or_default();
         direct(claims, journal, instance, placement);

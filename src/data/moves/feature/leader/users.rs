@@ -19,6 +19,7 @@ use stead_model::{
     image_volume, job_meta, project,
 };
 use stead_state::State;
+use stead_sys::sort::CollectMap as _;
 
 use super::constraints;
 use super::selection::{Use, User};
@@ -48,7 +49,7 @@ pub(crate) fn locate(state: &State, job: &Job, claims: &[VolumeClaim]) -> Vec<Lo
     for group in &job.task_groups {
         let count = u64::try_from(group.count).unwrap_or_default();
         let mut by_index: BTreeMap<u64, Vec<&Allocation>> =
-            (0..count.max(1)).map(|index| (index, Vec::new())).collect();
+            (0..count.max(1)).map(|index| (index, Vec::new())).collect_map();
         for alloc in all.iter().filter(|alloc| alloc.task_group == group.name) {
             let index = alloc.index().unwrap_or_default();
             if by_index.contains_key(&index) || !alloc.is_client_terminal() {

@@ -10,6 +10,7 @@ use stead_model::{Node, NodeId};
 use stead_state::State;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::Order as _;
 
 use super::duty;
 use super::record::Set;
@@ -81,7 +82,7 @@ fn candidates(state: &State, set: &Set, history: &History) -> NodeApiResult<Vec<
     nodes.retain(|node| node.id != set.source && is_usable(node));
     nodes.retain(|node| node.is_ready() || set.standby() == Some(&node.id));
     let known = [set.preferred.as_ref(), set.standby(), set.next.as_ref().map(|it| &it.target)];
-    nodes.sort_by_cached_key(|node| {
+    nodes.order_by_cached_key(|node| {
         let id = Some(&node.id);
         (
             history.failures.get(&node.id).map_or(0, |count| count / MAX_FAILURES),

@@ -13,6 +13,7 @@ use stead_server::ServerError;
 use stead_state::State;
 use stead_state::records::Record;
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::Order as _;
 
 use super::age::Taken;
 use crate::feature::journal::Journal;
@@ -124,7 +125,7 @@ impl Set {
         let own = Self::all(state).into_iter().filter(|set| set.jobs.contains(job));
         let mut own: Vec<_> = own.filter(|set| !super::duty::is_superseded(state, set)).collect();
         // While two sets merge, only one of them may have the job's data.
-        own.sort_by_key(|set| !set.copied_jobs().contains(job));
+        own.order_by_key(|set| !set.copied_jobs().contains(job));
         own
     }
 

@@ -11,6 +11,7 @@ use stead_model::JobKey;
 use stead_operation::Lease;
 use stead_state::State;
 use stead_state::records::RECORD_TOPIC;
+use stead_sys::sort::Order as _;
 use stead_view::Standby;
 
 use super::age::{self, Age};
@@ -44,7 +45,7 @@ pub(crate) async fn list(cx: &Moves, store: &Store, request: FeatureRequest<'_>)
 
 async fn views(cx: &Moves, store: &Store, mut sets: Vec<Set>) -> Vec<Standby> {
     sets.retain(|set| !set.is_retired);
-    sets.sort_by(|a, b| (&a.owner, &a.source_name).cmp(&(&b.owner, &b.source_name)));
+    sets.order_by(|a, b| (&a.owner, &a.source_name).cmp(&(&b.owner, &b.source_name)));
     let views: Vec<_> = sets.iter().map(|set| view(cx, store, set)).collect();
     join_all(views).await
 }

@@ -9,6 +9,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::{AllocId, Allocation, ClientStatus, Job, Nanos, Node, NodeStatus, Timestamp};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::Order as _;
 use stead_view::ImageStatus;
 
 use super::tracking;
@@ -112,7 +113,7 @@ pub(super) fn sources(state: &State, job: &Job, subject: &Subject<'_>) -> Vec<(A
     };
     let key = job.key();
     let mut allocs: Vec<&Arc<Allocation>> = state.allocs_by_job(&key).filter(has_image).collect();
-    allocs.sort_by_key(|alloc| alloc.client_status != ClientStatus::Running);
+    allocs.order_by_key(|alloc| alloc.client_status != ClientStatus::Running);
     let is_ready = |node: &&Arc<Node>| node.status == NodeStatus::Ready;
     let mut found: Vec<(Arc<Node>, Source)> = Vec::new();
     for alloc in allocs {

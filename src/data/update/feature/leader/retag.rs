@@ -8,6 +8,7 @@ use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::Job;
 use stead_sys::error::{Error, ErrorKind};
+use stead_sys::sort::CollectMap as _;
 use stead_sys::text::excerpt;
 use stead_view::{ImageChange, ImageStatus};
 
@@ -98,7 +99,7 @@ pub(super) fn rewrite(
         (own.repository == new.repository && own.tag != new.tag)
             .then(|| (task.clone(), new.tag.to_owned()))
     };
-    let tags: BTreeMap<_, _> = changes.iter().filter_map(tag).collect();
+    let tags: BTreeMap<_, _> = changes.iter().filter_map(tag).collect_map();
     retag(&job.id, old, &tags).ok_or_else(|| {
         let text = "the tag cannot be changed in the Compose file without affecting another image";
         Error::conflict(text).hint("write it out in the service's `image`").into()

@@ -5,6 +5,7 @@ use stead_feature::Store;
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::{Level, Permission};
+use stead_sys::sort::Order as _;
 use stead_view::{AutoscalerPolicy, AutoscalerServer, AutoscalerStatus};
 
 use super::history;
@@ -31,7 +32,7 @@ pub(crate) async fn read(
         "" => may_read_nodes,
         namespace => request.includes_namespace(namespace),
     });
-    policies.sort_by(|a, b| (&a.name, &a.namespace).cmp(&(&b.name, &b.namespace)));
+    policies.order_by(|a, b| (&a.name, &a.namespace).cmp(&(&b.name, &b.namespace)));
     errors.retain(|_| may_read_nodes);
     Ok(AutoscalerStatus { enabled: settings.enabled, policies, errors })
 }

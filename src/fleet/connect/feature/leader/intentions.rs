@@ -7,6 +7,7 @@ use stead_feature::{Store, decode, fail, respond};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::Order as _;
 use stead_view::{ConnectIntention, ConnectVerdict};
 
 use super::scan;
@@ -54,7 +55,7 @@ pub(crate) async fn put(
     let mut all = stored(store)?;
     all.retain(|it| (&it.source, &it.destination) != (&new.source, &new.destination));
     all.push(new.clone());
-    all.sort_by_cached_key(|it| {
+    all.order_by_cached_key(|it| {
         (Reverse(it.precedence()), it.destination.clone(), it.source.clone())
     });
     if serde_json::json!(all).to_string().len() > MAX_BYTES {

@@ -13,6 +13,7 @@ use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
 use stead_model::Node;
 use stead_model::acl::{Level, Permission};
+use stead_sys::sort::Order as _;
 use stead_view::{ConnectNode, ConnectService, ConnectStatus, ConnectUpstream};
 
 use super::AUTHORITY_PATH;
@@ -50,7 +51,7 @@ pub(crate) async fn read(
             |node: &&Arc<Node>| state.allocs_by_node(&node.id).any(|it| scan::is_proxied(it));
         let nodes: Vec<Arc<Node>> = state.nodes().filter(has_proxy).cloned().collect();
         status.nodes = join_all(nodes.iter().map(|node| proxy(cx, node))).await;
-        status.nodes.sort_by(|a, b| a.node_name.cmp(&b.node_name));
+        status.nodes.order_by(|a, b| a.node_name.cmp(&b.node_name));
     }
     Ok(status)
 }

@@ -14,6 +14,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::{Node, NodeId, NodeStatus};
 use stead_state::Table;
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::Order as _;
 
 use super::Mesh;
 use crate::plan::{Announcement, Catalog, ClusterSettings, Directory, Entry, Record};
@@ -39,7 +40,7 @@ fn settings(store: &Store) -> NodeApiResult<ClusterSettings> {
 pub(super) fn directory(mesh: &Mesh, store: &Store) -> NodeApiResult<Directory> {
     let (state, mut records) = (store.0.state(), store.list::<Record>(RECORDS)?);
     let mut nodes: Vec<&Node> = state.nodes().map(|node| &**node).collect();
-    nodes.sort_by_key(|node| node.create_index);
+    nodes.order_by_key(|node| node.create_index);
     let entry = |node: &Node| {
         // A new node reports the default subnet until it has adopted its own.
         let subnet = node.attributes.get(ACTIVE);

@@ -12,6 +12,7 @@ use stead_http::Body;
 use stead_http::node_api::NodeApiResult;
 use stead_model::Node;
 use stead_sys::error::ErrorKind;
+use stead_sys::sort::Order as _;
 use stead_view::{MeshNode, MeshStatus};
 
 use crate::feature::node::{announcer, report};
@@ -46,7 +47,7 @@ pub(crate) async fn collect(mesh: &Mesh) -> NodeApiResult<MeshStatus> {
         }
     }
     let mut nodes = join_all(queries).await;
-    nodes.sort_by(|a, b| a.node_name.cmp(&b.node_name));
+    nodes.order_by(|a, b| a.node_name.cmp(&b.node_name));
     Ok(MeshStatus { enabled, explanation: String::new(), nodes })
 }
 

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use stead_client::volume::host::imported::reaches;
 use stead_model::docker_socket::is_socket_path;
+use stead_sys::sort::CollectMap as _;
 
 use super::Projects;
 pub(super) use super::inspect::Container;
@@ -19,7 +20,7 @@ pub(super) fn is_anonymous(name: &str) -> bool {
 
 /// Returns the variables of a container or an image.
 pub(super) fn environment(config: &Config) -> BTreeMap<&str, &str> {
-    config.env.iter().filter_map(|it| it.split_once('=')).collect()
+    config.env.iter().filter_map(|it| it.split_once('=')).collect_map()
 }
 
 impl Container {
@@ -167,7 +168,7 @@ pub(super) fn batches(projects: Projects) -> Vec<Projects> {
     for (name, own) in projects {
         let is_tied = |other: &Container| own.iter().any(|it| it.is_tied_to(other));
         let tied = batches.extract_if(.., |batch| batch.values().flatten().any(is_tied));
-        let mut merged: BTreeMap<_, _> = tied.flatten().collect();
+        let mut merged: BTreeMap<_, _> = tied.flatten().collect_map();
         merged.insert(name, own);
         batches.push(merged);
     }

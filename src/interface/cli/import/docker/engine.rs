@@ -10,6 +10,7 @@ use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use stead_api::decode::{from_slice, from_value};
+use stead_sys::sort::Order as _;
 use tokio::sync::mpsc::Sender;
 
 use super::Result;
@@ -94,7 +95,7 @@ impl Docker {
                 all.push(container);
             }
         }
-        all.sort_by_key(|it| {
+        all.order_by_key(|it| {
             (it.label("container-number").parse::<u64>().ok(), it.name().to_owned())
         });
         Ok(all)

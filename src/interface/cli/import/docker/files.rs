@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use stead_compose::project::Condition;
 use stead_compose::{Diagnostic, Files, LoadOptions, Loaded, MemoryFiles};
+use stead_sys::sort::Order as _;
 
 use super::container::Container;
 use super::survey::Inventory;
@@ -147,7 +148,7 @@ impl Source {
     pub(super) fn write(&self) -> io::Result<()> {
         let directory = &self.loaded.project.directory;
         let mut files: Vec<_> = self.generated.iter().collect();
-        files.sort_by_key(|(name, _)| *name == generate::FILE);
+        files.order_by_key(|(name, _)| *name == generate::FILE);
         for (name, content) in files {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
             stead_sys::fs::write_atomic(&directory.join(name), content.as_bytes(), 0o600)?;

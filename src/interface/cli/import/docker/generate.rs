@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::{Value, json};
 use stead_sys::escape::DotenvValue;
+use stead_sys::sort::Order as _;
 
 use super::container::{Container, environment, is_anonymous};
 use super::inspect::{Device, DeviceRequest, HostConfig, LogConfig, Pool};
@@ -321,7 +322,7 @@ fn mounts(container: &Container, docker: &Inventory, service: &mut Value, root: 
         }
         list.push(entry);
     }
-    list.sort_by(|a, b| a["target"].as_str().cmp(&b["target"].as_str()));
+    list.order_by(|a, b| a["target"].as_str().cmp(&b["target"].as_str()));
     set(service, "volumes", list);
     let tmpfs = |(path, options)| format!("{path}:{options}").trim_end_matches(':').to_owned();
     set(service, "tmpfs", container.host.tmpfs.iter().map(tmpfs).collect::<Value>());

@@ -11,6 +11,7 @@ use stead_compose::convert::socket::control_warning;
 use stead_compose::convert::{Access, PublicPort};
 use stead_compose::{Loaded, deploy};
 use stead_model::Job;
+use stead_sys::sort::Order as _;
 use stead_sys::{clock, ids};
 
 use super::container::Container;
@@ -290,7 +291,7 @@ impl Plan {
                 images.extend(image.map(|image| (false, reference.to_string(), image)));
             }
         }
-        images.sort_by_key(|(is_running, ..)| !is_running);
+        images.order_by_key(|(is_running, ..)| !is_running);
         for (is_running, name, image) in images {
             let (id, bytes) = (image.id.as_str(), cx.docker.unpacked_size(&image).await);
             let copy = ImageCopy { id: id.to_owned(), bytes, is_stored: false };

@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 use stead_api_client::v1;
 use stead_model::acl::{Acl, AclPolicy};
+use stead_sys::sort::Order as _;
 use stead_view::AclToken;
 
 use super::abilities::abilities;
@@ -85,7 +86,7 @@ fn permissions(acl: &Acl) -> Markup {
         };
     }
     let mut abilities = abilities(acl);
-    abilities.sort_by_key(|ability| ability.scope.is_none());
+    abilities.order_by_key(|ability| ability.scope.is_none());
     html! {
         ul.rows.access-abilities {
             @for ability in abilities {

@@ -4,6 +4,7 @@ use maud::{Markup, html};
 use serde_json::{Value, json};
 use stead_api_client::v1;
 use stead_model::acl::AclRole;
+use stead_sys::sort::Order as _;
 use stead_view::{AclToken, Described};
 
 use super::{
@@ -60,7 +61,7 @@ pub(super) async fn list(cx: &Context) -> Result<Page> {
     let mut roles = cx.api.call(v1::roles()).await?;
     let policies: Vec<Described> = cx.api.call(v1::policies().read_as()).await?;
     let tokens = cx.api.call(v1::tokens()).await?;
-    roles.sort_by(|a, b| a.name.cmp(&b.name));
+    roles.order_by(|a, b| a.name.cmp(&b.name));
     let (shown, pager) = paginate(cx, &roles);
     let head = html! {
         th { "Name" } th { "Policies" } th.optional.number { "Tokens" }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use maud::{Markup, html};
+use stead_sys::sort::Order as _;
 use stead_view::{Allocation, TaskEvent, TaskState};
 
 use super::health;
@@ -35,7 +36,7 @@ pub(crate) fn titled(
     if events.is_empty() {
         return Markup::default();
     }
-    events.sort_by_key(|(order, ..)| Reverse(*order));
+    events.order_by_key(|(order, ..)| Reverse(*order));
     let list = html! {
         ol.alloc-events {
             @for (_, task, event, tone) in events.into_iter().take(MAX_EVENTS) {

@@ -10,6 +10,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use stead_api_client::{Call, Ignored, Route, v1};
 use stead_model::reason::FileRefusal;
+use stead_sys::sort::Order as _;
 use stead_sys::text::{escape_controls, unix_line_endings};
 use stead_view::FileInfo;
 
@@ -170,7 +171,7 @@ async fn directory(
     }
     let text = cx.query.get("q").to_lowercase();
     files.retain(|file| file.name.to_lowercase().contains(&text));
-    files.sort_by_key(|file| !file.is_dir);
+    files.order_by_key(|file| !file.is_dir);
     let (shown, pager) = paginate(cx, &files);
     let head = html! {
         th { "Name" } th.number { "Size" } th.optional { "Changed" } th.optional { "Mode" }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use maud::{Markup, html};
 use serde_json::Value;
 use stead_api_client::{Route, v1};
+use stead_sys::sort::Order as _;
 use stead_view::status::CheckStatus;
 use stead_view::{Allocation, CheckResults};
 
@@ -78,7 +79,7 @@ fn check_list(cx: &Context, checks: &CheckResults) -> Markup {
         return Markup::default();
     }
     let mut checks: Vec<_> = checks.values().collect();
-    checks.sort_by_key(|&check| {
+    checks.order_by_key(|&check| {
         (check.status() != CheckStatus::Failure, &check.service, &check.check)
     });
     let rows = html! {

@@ -4,6 +4,7 @@ use std::borrow::Borrow;
 use std::cmp::Reverse;
 
 use maud::{Markup, html};
+use stead_sys::sort::Order as _;
 use stead_view::Allocation;
 
 use super::health;
@@ -22,7 +23,7 @@ pub(crate) enum Within {
 /// be the body of a card. The caller shows the empty state.
 pub(crate) fn table<A: Borrow<Allocation>>(cx: &Context, allocs: &[A], within: Within) -> Markup {
     let mut allocs: Vec<&Allocation> = allocs.iter().map(Borrow::borrow).collect();
-    allocs.sort_by_key(|&alloc| {
+    allocs.order_by_key(|&alloc| {
         // A shorter name sorts first, so that `[2]` precedes `[10]`.
         let name = (&alloc.job_id, &alloc.task_group, alloc.name.len(), &alloc.name);
         (!alloc.is_active(), alloc.is_active().then_some(name), Reverse(alloc.create_index))

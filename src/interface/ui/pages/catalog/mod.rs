@@ -8,6 +8,7 @@ use maud::{Markup, html};
 use stead_compose::calls;
 use stead_compose::catalog::{BUILT_IN, Listing};
 use stead_model::acl::{Capability, Permission};
+use stead_sys::sort::Order as _;
 
 pub(crate) use self::notes::card as notes_card;
 use super::cluster;
@@ -55,7 +56,7 @@ fn category(app: &Listing) -> usize {
 async fn namespaces(cx: &Context, capability: Capability) -> Result<Vec<String>> {
     let mut all = cluster::namespaces(cx).await?;
     all.retain(|name| cx.allows(Permission::In(name, &[capability])));
-    all.sort_by_key(|name| name != "default");
+    all.order_by_key(|name| name != "default");
     Ok(all)
 }
 
@@ -79,7 +80,7 @@ async fn list(cx: &Context) -> Result<Page> {
     found.apps.retain(|app| chosen.is_empty() || is_in(app, chosen));
     // The results of a search stay in order of relevance.
     if !is_search {
-        found.apps.sort_by_cached_key(category);
+        found.apps.order_by_cached_key(category);
     }
     let (shown, pager) = paginate(cx, &found.apps);
     let indexes = html! {

@@ -8,6 +8,7 @@ use maud::{Markup, html};
 use serde_json::{Value, json};
 use stead_api_client::{Route, v1};
 use stead_model::deployment::DeploymentState;
+use stead_sys::sort::Order as _;
 use stead_view::Deployment;
 use stead_view::status::DeploymentStatus;
 
@@ -26,7 +27,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let (job, page) = frame(cx, "Deployments").await?;
     let mut all = cx.api.call(cx.at(v1::job_deployments)).await?;
     all.retain(|deployment| deployment.job_create_index == job.create_index);
-    all.sort_by_key(|deployment| Reverse(deployment.create_index));
+    all.order_by_key(|deployment| Reverse(deployment.create_index));
     let Some((latest, earlier)) = all.split_first() else {
         let body = html! {
             p { "A deployment rolls out a new version step by step. Finished ones are garbage-collected." }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use maud::{Markup, html};
 use stead_api_client::v1;
+use stead_sys::sort::Order as _;
 use stead_view::Evaluation;
 use stead_view::status::EvalStatus;
 
@@ -42,7 +43,7 @@ fn list(cx: &Context, mut evals: Vec<Evaluation>, with_job: bool) -> Markup {
         let body = html! { p { "The scheduler has had nothing to decide lately." } };
         return empty(Icon::CLOCK, "No recent evaluations", &body);
     }
-    evals.sort_by_key(|eval| Reverse((eval.create_index, eval.create_time)));
+    evals.order_by_key(|eval| Reverse((eval.create_index, eval.create_time)));
     let (shown, pager) = paginate(cx, &evals);
     let head = html! {
         @if with_job { th { "Job" } }

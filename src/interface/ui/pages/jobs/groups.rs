@@ -4,6 +4,7 @@ use maud::{Markup, html};
 use serde_json::{Value, json};
 use stead_api_client::v1;
 use stead_model::reason::Refusal;
+use stead_sys::sort::Order as _;
 use stead_view::status::DesiredStatus;
 use stead_view::{Allocation, Job, Task, TaskGroup};
 
@@ -51,7 +52,7 @@ fn row(
             && (!alloc.has_exited() || alloc.version() == job.version)
     };
     let mut own: Vec<&Allocation> = allocs.iter().filter(is_own).collect();
-    own.sort_by_key(|alloc| (alloc.name.len(), &alloc.name, alloc.create_index));
+    own.order_by_key(|alloc| (alloc.name.len(), &alloc.name, alloc.create_index));
     let is_per_node = job.kind.starts_with("sys");
     let has_instances = !job.stop && !frame::is_parent(job);
     let wanted = if is_per_node { own.len() } else { usize::try_from(group.count).unwrap_or(0) };

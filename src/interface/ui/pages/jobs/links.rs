@@ -2,6 +2,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use stead_sys::sort::Order as _;
 use stead_view::{IngressStatus, JobReport};
 
 const MAX_LINKS: usize = 12;
@@ -41,7 +42,7 @@ fn with_written(job: &JobReport, mut links: Vec<Link>) -> Vec<Link> {
         rest.trim_end_matches('/').to_owned()
     };
     // Of an HTTP and an HTTPS router for one host, the first only redirects.
-    links.sort_by_key(|link| !link.url.starts_with("https:"));
+    links.order_by_key(|link| !link.url.starts_with("https:"));
     let mut distinct: Vec<Link> = Vec::new();
     for link in links.into_iter().chain(written) {
         if distinct.iter().all(|known| target(known) != target(&link)) {

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
+use stead_sys::sort::Order as _;
 
 use super::report::{self, Assessed};
 use crate::context::Context;
@@ -35,7 +36,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let toolbar = toolbar(cx, &jobs, &found);
     let health = cx.query.get("health");
     found.retain(|one| health.is_empty() || category(one) == health);
-    found.sort_by_key(|one| Reverse(urgency(one)));
+    found.order_by_key(|one| Reverse(urgency(one)));
     let (shown, pager) = paginate(cx, &found);
     let head = html! {
         th { "Name" } th { "Health" } th.optional { "Type" } th.optional { "Activity" } th.optional { "Updated" }

@@ -5,6 +5,7 @@ use serde::de::DeserializeOwned;
 use stead_api_client::{Call, v1};
 use stead_compose::record::Summary;
 use stead_model::policy::PeriodicConfig;
+use stead_sys::sort::Order as _;
 use stead_view::{Allocation, JobReport, JobStub};
 
 use super::health::{self, Health};
@@ -158,7 +159,7 @@ pub(crate) async fn all(cx: &Context) -> Result<Vec<Assessed>> {
             None => jobs.push(Assessed::without_job(&project)),
         }
     }
-    jobs.sort_by_cached_key(|one| (one.job.id.to_lowercase(), one.job.namespace.clone()));
+    jobs.order_by_cached_key(|one| (one.job.id.to_lowercase(), one.job.namespace.clone()));
     Ok(jobs)
 }
 
@@ -173,7 +174,7 @@ pub(super) async fn runs(cx: &Context, namespace: &str, parent: &str) -> Result<
     let parent = short_name(parent);
     let mut runs =
         read(cx, &[("namespace", namespace), ("parent", &parent)]).await?.unwrap_or_default();
-    runs.sort_by_key(|run| std::cmp::Reverse(run.job.create_index));
+    runs.order_by_key(|run| std::cmp::Reverse(run.job.create_index));
     Ok(runs)
 }
 

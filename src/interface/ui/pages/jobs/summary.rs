@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use stead_api_client::v1;
+use stead_sys::sort::Order as _;
 use stead_view::status::ClientStatus;
 use stead_view::{Allocation, Job};
 
@@ -143,7 +144,7 @@ fn recent_allocations(cx: &Context, allocs: &[Allocation]) -> Markup {
     if shown.is_empty() {
         shown = allocs.iter().collect();
     }
-    shown.sort_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
+    shown.order_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
     shown.truncate(MAX_ALLOCATIONS);
     let all = html! {
         @if allocs.len() > shown.len() { a href=(frame::url(cx, "/allocations")) { "View all " (allocs.len()) } }
@@ -155,7 +156,7 @@ fn recent_allocations(cx: &Context, allocs: &[Allocation]) -> Markup {
 
 pub(crate) async fn addresses(cx: &Context, assessed: &Assessed, allocs: &[Allocation]) -> Markup {
     let mut active: Vec<&Allocation> = allocs.iter().filter(|alloc| alloc.is_active()).collect();
-    active.sort_by_key(|alloc| (alloc.deployment_status.canary, &alloc.name));
+    active.order_by_key(|alloc| (alloc.deployment_status.canary, &alloc.name));
     let nodes = Addresses::load(cx, &active).await;
     // The instances of a port differ only in their address.
     let mut ports: BTreeMap<(&str, String), Vec<_>> = BTreeMap::new();

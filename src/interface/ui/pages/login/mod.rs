@@ -13,6 +13,7 @@ use std::time::Duration;
 use serde_json::json;
 use stead_api_client::v1;
 use stead_model::acl::Secret;
+use stead_sys::sort::Order as _;
 use stead_view::AuthMethod;
 
 pub(super) use self::oidc::{origin, redirect_uri};
@@ -47,7 +48,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 async fn auth_methods(cx: &Context) -> Vec<AuthMethod> {
     let read = tokio::time::timeout(READ_TIMEOUT, cx.api.call(v1::auth_methods())).await;
     let mut methods: Vec<AuthMethod> = read.ok().and_then(Result::ok).unwrap_or_default();
-    methods.sort_by_key(|method| !method.default);
+    methods.order_by_key(|method| !method.default);
     methods
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 use stead_api_client::v1;
+use stead_sys::sort::Order as _;
 use stead_view::{Allocation, Job, TaskState};
 
 use super::selection;
@@ -81,7 +82,7 @@ async fn latest_runs(cx: &Context, job: &Job) -> Result<Vec<String>> {
     let call = v1::jobs().given(&[("namespace", &job.namespace), ("prefix", &prefix)]);
     let mut runs = cx.api.optional(call).await?.unwrap_or_default();
     runs.retain(|run| run.parent_id == job.id);
-    runs.sort_by_key(|run| Reverse(run.create_index));
+    runs.order_by_key(|run| Reverse(run.create_index));
     Ok(runs.into_iter().take(MAX_RUNS).map(|run| run.id).collect())
 }
 
@@ -102,7 +103,7 @@ async fn fill(cx: &Context, page: Page, allocs: &[&Allocation], scope: Scope, na
     tasks.retain(|task| only.is_none_or(|only| task.name == only));
     let total = tasks.len();
     tasks.truncate(MAX_TASKS);
-    tasks.sort_by_key(|task| (task.alloc.create_index, task.alloc.name.len(), &task.alloc.name));
+    tasks.order_by_key(|task| (task.alloc.create_index, task.alloc.name.len(), &task.alloc.name));
     let noun = if scope == Scope::Project { "services" } else { "tasks" };
     let note = html! {
         @if total > MAX_TASKS {

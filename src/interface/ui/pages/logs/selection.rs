@@ -5,6 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use stead_sys::sort::Order as _;
 use stead_view::Allocation;
 use stead_view::status::ClientStatus;
 
@@ -16,7 +17,7 @@ const RECENT_FAILURE_NANOS: i64 = 3_600 * 1_000_000_000;
 pub(super) fn of_job(allocs: &[Allocation], now: i64) -> Vec<&Allocation> {
     // An allocation without task states has not reached its node.
     let mut started: Vec<_> = allocs.iter().filter(|alloc| !alloc.task_states.is_empty()).collect();
-    started.sort_by_key(|&alloc| (Reverse(alloc.create_index), alloc.name.len(), &alloc.name));
+    started.order_by_key(|&alloc| (Reverse(alloc.create_index), alloc.name.len(), &alloc.name));
     let current: Vec<_> = started.iter().copied().filter(|alloc| !alloc.has_exited()).collect();
     if current.is_empty() {
         let version = started.first().map(|alloc| alloc.version());

@@ -5,6 +5,7 @@ use serde_json::Value;
 use stead_api_client::v1;
 use stead_model::device::{Instance, attribute_text};
 use stead_model::node::{HostVolumeInfo, NodeDevice};
+use stead_sys::sort::Order as _;
 use stead_view::devices::Stat;
 use stead_view::{Allocation, Node};
 
@@ -92,7 +93,7 @@ fn device(group: &NodeDevice, instance: &Instance, stats: &Value, allocs: &[Allo
 
 fn drivers(node: &Node) -> Markup {
     let mut drivers: Vec<_> = node.drivers.iter().take(MAX_ROWS).collect();
-    drivers.sort_by_key(|(_, driver)| !driver.detected);
+    drivers.order_by_key(|(_, driver)| !driver.detected);
     let list = html! {
         ul.rows.cluster-list {
             @for (name, driver) in drivers {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use stead_api_client::v1;
+use stead_sys::sort::Order as _;
 use stead_view::status::{Eligibility, NodeStatus};
 use stead_view::{Allocation, Capacity, NodeStub};
 
@@ -22,7 +23,7 @@ const MIN_SEARCHED_NODES: usize = 6;
 
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let mut nodes = cx.api.call(v1::nodes().with("resources", "true")).await?;
-    nodes.sort_by(|a, b| {
+    nodes.order_by(|a, b| {
         (a.status() == NodeStatus::Ready, &a.name).cmp(&(b.status() == NodeStatus::Ready, &b.name))
     });
     let add = link_button(Icon::PLUS, "Add a node", "/ui/nodes/add");

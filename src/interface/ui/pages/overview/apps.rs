@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 use stead_api_client::v1;
+use stead_sys::sort::Order as _;
 use stead_view::status::JobStatus;
 use stead_view::{Allocation, IngressStatus, JobReport};
 
@@ -29,7 +30,7 @@ pub(super) async fn cards(
     recent: &Recent,
 ) -> Markup {
     let mut apps: Vec<&Assessed> = jobs.iter().filter(|one| !one.job.is_batch()).collect();
-    apps.sort_by_key(|one| one.health.tone == Tone::Neutral);
+    apps.order_by_key(|one| one.health.tone == Tone::Neutral);
     let total = apps.len();
     apps.truncate(MAX_CARDS);
     let (api, mut allocs) = (cx.api.unwatched(), Vec::new());
@@ -137,7 +138,7 @@ pub(super) fn scheduled(cx: &Context, jobs: &[Assessed]) -> Markup {
         .filter(is_shown)
         .map(|one| (schedule::next_launch(&one.job, cx.now), one))
         .collect();
-    found.sort_by_key(|(next, _)| (*next == 0, *next));
+    found.order_by_key(|(next, _)| (*next == 0, *next));
     let head = html! {
         th { "Job" } th { "Health" } th.optional { "Schedule" } th { "Last run" } th.optional { "Next run" }
     };

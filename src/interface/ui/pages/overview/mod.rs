@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use maud::{Markup, html};
+use stead_sys::sort::Order as _;
 use stead_view::{AlertEntry, IngressRoute, IngressStatus};
 
 use self::cluster::Cluster;
@@ -54,7 +55,7 @@ async fn overview(cx: &Context) -> Result<Page> {
     // The cluster's problems come first, because they cause those of jobs.
     let (ahead, behind) = items.split_at_mut(of_cluster.len());
     for part in [ahead, behind] {
-        part.sort_by_key(|item| Reverse(item.problem.tone));
+        part.order_by_key(|item| Reverse(item.problem.tone));
     }
     let is_known = jobs.as_ref().is_some_and(|jobs| jobs.iter().all(|one| !one.is_partial));
     let has_verdict = !items.is_empty() || (is_known && !all.is_empty());

@@ -8,6 +8,7 @@ use maud::{Markup, Render as _, html};
 use stead_api_client::v1;
 use stead_compose::convert::{Domain, PublicPort};
 use stead_compose::record::{Edit, View};
+use stead_sys::sort::Order as _;
 use stead_view::{DnsState, IngressRoute};
 
 use super::change::{self, Change};
@@ -256,7 +257,7 @@ fn public_ports(cx: &Context, view: &View) -> Markup {
 
 fn dialogs(cx: &Context, view: &View) -> Markup {
     let mut services: Vec<(&String, &Vec<u16>)> = view.services.iter().collect();
-    services.sort_by_key(|(_, ports)| ports.is_empty());
+    services.order_by_key(|(_, ports)| ports.is_empty());
     let domain = html! {
         (field("Domain", &html! {
             input name="host" required maxlength="500" placeholder="photos.example.com" autocapitalize="off" autocomplete="off" spellcheck="false";

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use maud::html;
 use stead_api_client::v1;
+use stead_sys::sort::Order as _;
 
 use super::{frame, wording};
 use crate::context::Context;
@@ -18,7 +19,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     let (_, page) = frame(cx, "Events").await?;
     let mut allocs = cx.api.optional(cx.at(v1::job_allocs)).await?.unwrap_or_default();
     allocs.retain(|it| !it.task_states.is_empty());
-    allocs.sort_by_key(|it| Reverse((is_current(it), it.modify_time)));
+    allocs.order_by_key(|it| Reverse((is_current(it), it.modify_time)));
     Ok(page.body(html! {
         @for alloc in allocs.iter().take(MAX_CONTAINERS) {
             @let age = if is_current(alloc) { "" } else { " (previous)" };

@@ -9,6 +9,7 @@ use stead_compose::record::{Edit, Effect, Subject, View};
 use stead_model::Job;
 use stead_plan::access::switch_login;
 use stead_plan::api::Request;
+use stead_sys::sort::CollectMap as _;
 use stead_sys::tasks::cpu_bound;
 use stead_view::{IngressReport, IngressRoute};
 
@@ -59,7 +60,7 @@ pub(super) fn cell(
     routes.retain(|it| it.hosts.iter().any(|name| name == host) && it.rule.contains(path));
     let state = job.and_then(|job| state(view, job, &routes, address));
     let has_login = state.as_ref().is_some_and(|it| it.1);
-    let reaches: BTreeMap<_, _> = routes.iter().map(|it| (report.reach(it), *it)).collect();
+    let reaches: BTreeMap<_, _> = routes.iter().map(|it| (report.reach(it), *it)).collect_map();
     html! {
         @for (reach, route) in &reaches {
             @match (report.restrictions_of(route).is_empty(), route.private) {

@@ -8,6 +8,7 @@ use stead_api_client::v1;
 use stead_compose::record::{Version, View};
 use stead_model::acl::{Capability, Permission};
 use stead_model::container::Container;
+use stead_sys::sort::Order as _;
 use stead_view::{Allocation, IngressRoute, IngressStatus, Job, TaskState, failures};
 
 use super::frame::assessed_frame;
@@ -130,7 +131,7 @@ fn services(
     }
     let mut current: Vec<&Allocation> =
         allocs.iter().filter(|it| groups::is_current(it) || it.is_running()).collect();
-    current.sort_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
+    current.order_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
     let idle = if view.summary.is_stopped { "Stopped" } else { "Not running" };
     let mut rows = Vec::new();
     for (name, image) in services {
@@ -142,7 +143,7 @@ fn services(
             .filter_map(|alloc| Some((*alloc, alloc.task_states.get(name)?)))
             .collect();
         // The newest allocation of each replica remains, unless only an older one runs.
-        own.sort_by_key(|&(alloc, state)| (&alloc.name, !state.accepts_exec()));
+        own.order_by_key(|&(alloc, state)| (&alloc.name, !state.accepts_exec()));
         own.dedup_by(|a, b| a.0.name == b.0.name);
         rows.push(html! {
             @if own.is_empty() { li.project-service { (title(image)) (badge(Tone::Neutral, idle)) } }

@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use maud::{Markup, html};
 use stead_api_client::v1;
 use stead_model::Nanos;
+use stead_sys::sort::Order as _;
 use stead_view::{ClusterHealth, ResizeEvent};
 
 use self::quorum::{Health, Quorum, RESILIENT_VOTERS, Role, Server};
@@ -60,7 +61,7 @@ async fn health(cx: &Context) -> Option<ClusterHealth> {
 
 async fn servers(cx: &Context) -> Result<Page> {
     let mut servers = read(cx).await?;
-    servers.sort_by(|a, b| {
+    servers.order_by(|a, b| {
         (a.role == Role::NonVoter, &a.name).cmp(&(b.role == Role::NonVoter, &b.name))
     });
     let quorum = Quorum::of(&servers);

@@ -4,6 +4,7 @@
 
 use maud::{Markup, html};
 use stead_api_client::{Call, v1};
+use stead_sys::sort::Order as _;
 use stead_view::{Allocation, Job, Task, TaskAction, TaskGroup};
 
 use super::page::window;
@@ -35,7 +36,7 @@ pub(super) async fn show(cx: &Context) -> Result<Page> {
         return Ok(page.body(empty(Icon::PLAY, "This job has no actions", &text)));
     }
     let mut allocs = cx.api.call(cx.at(v1::job_allocs)).await?;
-    allocs.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
+    allocs.order_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
     let actions: Vec<_> = job.actions().collect();
     let mut rows = Vec::new();
     for (group, task, action) in actions {

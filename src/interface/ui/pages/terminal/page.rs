@@ -4,6 +4,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use maud::{Markup, html};
 use stead_api_client::v1;
+use stead_sys::sort::Order as _;
 use stead_view::Allocation;
 
 use super::exec;
@@ -99,7 +100,7 @@ pub(super) async fn of_project(cx: &Context) -> Result<Page> {
     let (service, container) = (cx.query.get("service"), cx.query.get("container"));
     // The default is a service with a port. No other service stands in for a requested one.
     running.retain(|it| service.is_empty() || it.0 == service);
-    running.sort_by_key(|&(name, id)| {
+    running.order_by_key(|&(name, id)| {
         (!id.starts_with(container), view.services.get(name).is_none_or(Vec::is_empty), name)
     });
     let (name, id) = running.first().copied().unwrap_or((service, ""));

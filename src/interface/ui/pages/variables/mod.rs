@@ -12,6 +12,7 @@ use maud::{Markup, html};
 use stead_api::variable::Variable;
 use stead_api_client::v1;
 use stead_model::acl::Permission;
+use stead_sys::sort::Order as _;
 
 use super::cluster;
 use crate::context::Context;
@@ -57,7 +58,7 @@ async fn list(cx: &Context) -> Result<Page> {
         return Ok(page.body(empty(Icon::KEY, "No variables yet", &help)));
     }
     variables.retain(|it| cluster::is_match(cx, [&it.path, &it.namespace]));
-    variables.sort_by(|a, b| a.path.cmp(&b.path));
+    variables.order_by(|a, b| a.path.cmp(&b.path));
     let (shown, pager) = paginate(cx, &variables);
     let head = html! { th { "Path" } th.optional { "Namespace" } th { "Changed" } };
     let rows = html! { @for variable in shown { (row(cx, variable)) } };

@@ -7,6 +7,7 @@ use stead_api_client::v1;
 use stead_model::acl::Acl;
 use stead_model::csi::VolumeStub;
 use stead_model::host_volume::{HostVolumeStub, NAMED_PLUGIN, VolumeState, named_key};
+use stead_sys::sort::Order as _;
 use stead_view::NodeStub;
 use stead_view::status::NodeStatus;
 
@@ -79,7 +80,7 @@ fn rows(nodes: &[NodeStub], dynamic: &[HostVolumeStub], external: &[VolumeStub])
         claims: it.current_readers + it.current_writers,
         ..Row::default()
     }));
-    rows.sort_by(|a, b| (a.status == "ready", &a.name).cmp(&(b.status == "ready", &b.name)));
+    rows.order_by(|a, b| (a.status == "ready", &a.name).cmp(&(b.status == "ready", &b.name)));
     rows
 }
 

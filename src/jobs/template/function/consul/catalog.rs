@@ -1,6 +1,7 @@
 //! `service`, `services`, `node`, `nodes` and `datacenters`. Pure: no I/O, clock or randomness.
 
 use stead_model::consul::{self, CatalogNode, Response, ServiceEntry};
+use stead_sys::sort::Order as _;
 
 use super::query::Query;
 use super::records::{self, INSTANCE, NODE, SUMMARY};
@@ -48,9 +49,9 @@ fn service(call: &mut Call<'_, '_>) -> Outcome {
     };
     call.fuel.spend(all.iter().map(|entry| 1 + entry.service.tags.len() / 4).sum())?;
     let mut found: Vec<&ServiceEntry> = all.iter().filter(|entry| query.accepts(entry)).collect();
-    found.sort_by(|a, b| (&a.node.node, &a.service.id).cmp(&(&b.node.node, &b.service.id)));
+    found.order_by(|a, b| (&a.node.node, &a.service.id).cmp(&(&b.node.node, &b.service.id)));
     if let Some(nearest) = nearest(call, &query) {
-        found.sort_by_key(|entry| entry.node.node != nearest);
+        found.order_by_key(|entry| entry.node.node != nearest);
     }
     if found.is_empty() {
         call.functions.empty_services.insert(dependency);
@@ -95,9 +96,9 @@ fn nodes(call: &mut Call<'_, '_>) -> Outcome {
         Some(_) => return Err(WRONG_TYPE.to_owned()),
         None => Vec::new(),
     };
-    found.sort_by(|a, b| (&a.node, &a.address).cmp(&(&b.node, &b.address)));
+    found.order_by(|a, b| (&a.node, &a.address).cmp(&(&b.node, &b.address)));
     if let Some(nearest) = nearest(call, &query) {
-        found.sort_by_key(|node| node.node != nearest);
+        found.order_by_key(|node| node.node != nearest);
     }
     list(&NODE, found.into_iter().map(|node| records::node(node, call.fuel)))
 }

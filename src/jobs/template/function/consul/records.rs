@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use stead_model::consul::{AgentService, CatalogNode, HealthCheck, NodeServices, ServiceEntry};
+use stead_sys::sort::Order as _;
 
 use crate::function::Outcome;
 use crate::go::{Fuel, Key, List, Map, Record, Type, Value};
@@ -122,7 +123,7 @@ pub(super) fn node(node: &CatalogNode, fuel: &mut Fuel) -> Outcome {
 pub(super) fn node_with_services(found: Option<&NodeServices>, fuel: &mut Fuel) -> Outcome {
     let mut services: Vec<&AgentService> =
         found.into_iter().flat_map(|found| found.services.values()).collect();
-    services.sort_by(|a, b| (&a.service, &a.id).cmp(&(&b.service, &b.id)));
+    services.order_by(|a, b| (&a.service, &a.id).cmp(&(&b.service, &b.id)));
     let services: Result<Vec<Value>, String> =
         services.into_iter().map(|service| node_service(service, fuel)).collect();
     let fields = vec![

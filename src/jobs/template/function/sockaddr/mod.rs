@@ -9,6 +9,8 @@ mod select;
 #[cfg(test)]
 mod tests;
 
+use stead_sys::sort::Order as _;
+
 use super::{Function, Outcome, checked_join, checked_text, regex, variadic};
 use crate::data_source::InterfaceAddress;
 use crate::dependency::Dependency;
@@ -42,7 +44,7 @@ pub(crate) fn find(
     mut known: Vec<InterfaceAddress>,
 ) -> Result<Vec<u8>, TemplateError> {
     let names: Vec<String> = known.iter().map(|one| one.interface.clone()).collect();
-    known.sort_by_cached_key(|one| names.iter().position(|name| *name == one.interface));
+    known.order_by_cached_key(|one| names.iter().position(|name| *name == one.interface));
     let dot = list(known.clone()).unwrap_or(Value::Absent);
     let mut finder = Finder { known };
     let limits = Limits { steps: MAX_STEPS as u64, ..Limits::default() };
@@ -153,7 +155,7 @@ impl Finder {
     /// first, then IPv4, then larger networks.
     fn usable(&self, class: fn(std::net::IpAddr) -> bool) -> Vec<InterfaceAddress> {
         let mut found = self.matching(|one| one.flags.contains(&"up") && class(one.address));
-        found.sort_by_key(|one| (!one.is_default, one.address.is_ipv6(), one.prefix));
+        found.order_by_key(|one| (!one.is_default, one.address.is_ipv6(), one.prefix));
         found
     }
 
@@ -165,7 +167,7 @@ impl Finder {
             let pattern = regex::read(name)?;
             found = self.matching(|one| pattern.is_match(&one.interface));
         }
-        found.sort_by_key(|one| (one.address.is_ipv6(), one.prefix));
+        found.order_by_key(|one| (one.address.is_ipv6(), one.prefix));
         Ok(found)
     }
 }
@@ -176,7 +178,7 @@ fn first_ip(found: &[InterfaceAddress]) -> Outcome {
 
 /// Joins the addresses with spaces, IPv4 and larger networks first.
 fn all_ips(mut found: Vec<InterfaceAddress>) -> Outcome {
-    found.sort_by_key(|one| (one.address.is_ipv6(), one.prefix));
+    found.order_by_key(|one| (one.address.is_ipv6(), one.prefix));
     checked_join(&found.iter().map(|one| one.address.to_string()).collect::<Vec<_>>(), b" ")
 }
 

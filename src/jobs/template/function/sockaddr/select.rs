@@ -3,6 +3,8 @@
 use std::cmp::Ordering;
 use std::net::{IpAddr, Ipv4Addr};
 
+use stead_sys::sort::Order as _;
+
 use super::address::{block, cidr};
 use super::ranges::{self, Block};
 use crate::data_source::InterfaceAddress;
@@ -142,7 +144,7 @@ pub(super) fn sort(
         };
         let (is_descending, is_per_family) =
             (clause.starts_with('-'), matches!(name, "address" | "size"));
-        addresses.sort_by(|a, b| {
+        addresses.order_by(|a, b| {
             let family = if is_per_family { by_type(a, b) } else { Ordering::Equal };
             family.then_with(|| if is_descending { compare(b, a) } else { compare(a, b) })
         });

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use stead_model::allocation::{AllocDeploymentStatus, EXPIRED, TaskPhase};
 use stead_model::project::{self, Completion};
 use stead_model::{MonotonicTime, Nanos, duration};
+use stead_sys::sort::CollectMap as _;
 
 use super::{Action, Runner};
 use crate::alloc::health::{self, HealthStatus, TaskHealth, TemplateHealth};
@@ -88,7 +89,7 @@ impl Runner {
             let is_newest = index >= self.row.alloc.alloc_modify_index;
             Some((task.clone(), if is_newest { templates } else { TemplateHealth::Unknown }))
         };
-        handles.filter_map(template_health).collect()
+        handles.filter_map(template_health).collect_map()
     }
 
     /// Returns the start of `healthy_deadline`, or `None` if it has not begun. In a project it is the

@@ -23,6 +23,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use stead_model::{Allocation, MonotonicTime, TaskState};
 use stead_sys::error;
+use stead_sys::sort::CollectMap as _;
 use stead_sys::tasks::{CancellationToken, TaskSet};
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -521,7 +522,7 @@ impl Runner {
         self.task_runners
             .iter()
             .map(|(task, handle)| (task.clone(), handle.snapshot.borrow().state.clone()))
-            .collect()
+            .collect_map()
     }
 
     /// Performs the actions that the checks requested.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use stead_model::allocation::TaskPhase;
 use stead_model::{Allocation, container, project, sleep};
+use stead_sys::sort::CollectMap as _;
 
 use super::{CleanupState, Runner};
 use crate::discovery::dns::project::Rank;
@@ -65,7 +66,7 @@ impl Runner {
         }
         let runners = self.task_runners.iter();
         let tasks: BTreeMap<String, Progress> =
-            runners.map(|(task, handle)| (task.clone(), self.progress(task, handle))).collect();
+            runners.map(|(task, handle)| (task.clone(), self.progress(task, handle))).collect_map();
         let is_healthy = tasks
             .values()
             .all(|task| matches!(task, Progress::Healthy | Progress::Completed | Progress::Held));

@@ -11,6 +11,7 @@ use serde_json::Value;
 use stead_csi::{Client, Fingerprint, VolumePaths};
 use stead_model::csi::{PluginConfig, PluginInfo, PluginType};
 use stead_model::{AllocId, Index, Node, Timestamp};
+use stead_sys::sort::CollectMap as _;
 use tokio::sync::watch;
 
 use super::error::MountError;
@@ -162,5 +163,5 @@ fn best<'a>(all: &'a Instances, plugin: &str, service: Service) -> Option<&'a In
 fn reports(all: &Instances, service: Service) -> BTreeMap<String, Value> {
     let report =
         |plugin: &String| Some((plugin.clone(), best(all, plugin, service)?.report(service)?));
-    all.values().filter_map(|one| report(&one.config.id)).collect()
+    all.values().filter_map(|one| report(&one.config.id)).collect_map()
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use stead_sys::file_system::{FileSystem, FileSystems};
+use stead_sys::sort::Order as _;
 
 use super::declared::{self, resolve};
 use super::inspect;
@@ -191,7 +192,7 @@ impl KnownDisks {
             }
         }
         // An outer disk must be mounted first.
-        disks.sort_by(|one, other| one.point().cmp(other.point()));
+        disks.order_by(|one, other| one.point().cmp(other.point()));
         disks.dedup_by(|one, other| one.point() == other.point());
         disks.retain(|disk| paths.iter().any(|path| needs(path, &disk.file_system, nested)));
         if disks.is_empty() {

@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use stead_driver::MountOptions;
+use stead_sys::sort::Order as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, lookup_host};
 
@@ -29,7 +30,7 @@ pub(super) async fn locate_server(mount: &mut MountOptions) -> Result<(), String
     let resolved = resolved.map_err(|error| format!("failed to resolve {server:?}: {error}"))?;
     let mut addresses: Vec<IpAddr> = resolved.map(|it| it.ip()).take(MAX_ADDRESSES).collect();
     // Docker prefers IPv4, so exports are usually written for it.
-    addresses.sort_by_key(IpAddr::is_ipv6);
+    addresses.order_by_key(IpAddr::is_ipv6);
     let mut cause = "it has no address".to_owned();
     for address in addresses {
         match check(address, &ports, is_nfs).await {

@@ -10,6 +10,7 @@ use std::{fs, io};
 
 use stead_driver::{HostSource, Mount, Plan};
 use stead_model::image_volume;
+use stead_sys::sort::CollectMap as _;
 use stead_sys::tasks::blocking;
 
 use super::Stage;
@@ -130,7 +131,7 @@ fn expand(
         .map(|(name, dir)| (root.join(name).join(DATA), dir.clone()))
         .chain(left.into_iter().map(|dir| (dir.clone(), dir)))
         .chain(moved.iter().filter_map(|(dir, to)| Some((dir.clone(), locate(volumes, to)?))))
-        .collect();
+        .collect_map();
     dirs.retain(|dir, _| dir.starts_with(root) && reaches(source, dir));
     if dirs.iter().all(|(dir, current)| dir == current)
         && !moved.keys().any(|dir| reaches(source, dir))

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use oci_spec::runtime::Mount;
+use stead_sys::sort::Order as _;
 
 use super::Input;
 use crate::cgroup::limits::Version;
@@ -26,7 +27,7 @@ pub(super) fn mounts(input: &Input<'_>) -> Vec<Mount> {
     }
     task_mounts.extend(input.binds.iter().map(|staged| bind(&staged.source, &staged.target)));
     // As in Docker, mount shallower targets first so that they do not hide deeper ones.
-    task_mounts.sort_by_key(|mount| mount.destination().components().count());
+    task_mounts.order_by_key(|mount| mount.destination().components().count());
 
     let mut mounts = standard_mounts(input);
     mounts.extend(input.image_volumes.iter().map(|volume| bind(&volume.source, &volume.target)));

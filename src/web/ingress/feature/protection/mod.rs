@@ -20,6 +20,7 @@ use stead_network::NetworkError;
 use stead_network::protection::ProtectionChange;
 use stead_routes::extensions::{ExtendedSettings, ExtendedTable};
 use stead_routes::routes::Source;
+use stead_sys::sort::CollectMap as _;
 
 use self::restricted::{dynamic_ports, of_own_tags, once_healthy, sources};
 pub(super) use self::restricted::{is_candidate, is_published, restricted, route_ports};
@@ -121,7 +122,7 @@ impl Protection {
             let ports = found.get(alloc.id.as_str()).map(|ports| dynamic_ports(alloc, ports));
             (alloc.id.to_string(), ports.unwrap_or_default())
         };
-        allocs.iter().map(of_alloc).collect()
+        allocs.iter().map(of_alloc).collect_map()
     }
 }
 

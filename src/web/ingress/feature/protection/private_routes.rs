@@ -8,6 +8,7 @@ use stead_routes::middleware::Middleware;
 use stead_routes::rule::Rule;
 use stead_routes::settings::private_ranges;
 use stead_state::State;
+use stead_sys::sort::CollectMap as _;
 
 use crate::feature::Ingress;
 use crate::feature::feed::{Query, scan};
@@ -46,7 +47,8 @@ impl Ingress {
     pub fn private_routes(&self, state: &State) -> Vec<PrivateRoute> {
         let (settings, mut found) = (self.settings(), Vec::new());
         let routes = scan(state, &Query::of(&settings), None).unwrap_or_default().routes(&settings);
-        let owners: BTreeMap<_, _> = routes.info.iter().map(|it| (it.name.as_str(), it)).collect();
+        let owners: BTreeMap<_, _> =
+            routes.info.iter().map(|it| (it.name.as_str(), it)).collect_map();
         let mut add = |name: &str, mut allow_lists: Vec<Vec<IpNet>>, rule: &Rule| {
             let Some(info) = owners.get(name.split_once('+').map_or(name, |it| it.0)) else {
                 return;

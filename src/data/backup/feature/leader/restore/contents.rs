@@ -11,6 +11,7 @@ use stead_model::{Job, Node, project};
 use stead_state::State;
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::file_system::FileSystem;
+use stead_sys::sort::Order as _;
 use stead_sys::text::excerpt;
 
 use crate::catalog::Catalog;
@@ -59,7 +60,7 @@ pub(super) fn wanted(
     let node = &request.subject.node;
     let items = selected.backup.items.iter().filter(|it| node.is_empty() || it.node_name == *node);
     let mut all: Vec<Wanted> = items.filter_map(of_item).collect();
-    all.sort_by(|one, other| one.item.name.cmp(&other.item.name));
+    all.order_by(|one, other| one.item.name.cmp(&other.item.name));
     all
 }
 
@@ -116,7 +117,7 @@ pub(super) fn locate(
 /// Leaves one item for each volume. A copy that was in use takes precedence over a spare one.
 fn resolve_collisions(mut all: Vec<Located>, request: &Request) -> NodeApiResult<Vec<Located>> {
     let yields = |it: &Located| it.wanted.only_if_lost || it.users.are_elsewhere(&it.wanted.item);
-    all.sort_by_key(|it| (it.wanted.item.name.clone(), yields(it)));
+    all.order_by_key(|it| (it.wanted.item.name.clone(), yields(it)));
     let mut kept: Vec<Located> = Vec::new();
     for next in all {
         let item = &next.wanted.item;

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::{Error, ErrorKind};
+use stead_sys::sort::Order as _;
 use stead_sys::text::excerpt;
 
 use super::contents;
@@ -42,7 +43,7 @@ pub(crate) async fn list(cx: &Backups, store: &Store, request: &Request) -> Node
         files.retain(|other| other.name != entry.name);
         files.push(entry);
     }
-    files.sort_by(|one, other| one.name.cmp(&other.name));
+    files.order_by(|one, other| one.name.cmp(&other.name));
     Ok(
         json!({"BackupID": selected.backup.id, "BackupTime": selected.backup.started, "Files": files}),
     )

@@ -15,6 +15,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::Node;
 use stead_state::State;
 use stead_sys::error::{Error, ErrorKind};
+use stead_sys::sort::Order as _;
 use stead_sys::text::excerpt;
 use stead_view::MoveRequest;
 
@@ -80,7 +81,7 @@ pub(crate) async fn plan(
     }
     let mut nodes: Vec<&Arc<Node>> = state.nodes().collect();
     nodes.retain(|node| node.is_ready() && node.id != selected.node.id);
-    nodes.sort_by_key(|node| state.allocs_by_node_non_terminal(&node.id).count());
+    nodes.order_by_key(|node| state.allocs_by_node_non_terminal(&node.id).count());
     let mut reasons = Vec::new();
     for node in nodes {
         match target::fit(cx, store, &selected, node).await {

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use stead_sys::sort::CollectMap as _;
 use stead_view::TrashEntry;
 
 use crate::feature::journal::{Item, Kind};
@@ -14,7 +15,7 @@ use crate::feature::journal::{Item, Kind};
 pub(super) fn following(items: &[Item], here: &[TrashEntry], there: &[TrashEntry]) -> Vec<Item> {
     let snapshots = here.iter().filter(|entry| entry.is_snapshot);
     let newest: BTreeMap<&str, &TrashEntry> =
-        snapshots.map(|entry| (entry.host_path.as_str(), entry)).collect();
+        snapshots.map(|entry| (entry.host_path.as_str(), entry)).collect_map();
     let is_missing = |entry: &&TrashEntry| {
         !there
             .iter()

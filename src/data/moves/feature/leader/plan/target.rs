@@ -14,6 +14,7 @@ use stead_model::volume_claim::VolumeLocality;
 use stead_model::{AllocMetric, Allocation, ClientStatus, JobKey, Node, project};
 use stead_state::{Operation, State};
 use stead_sys::error::{Error, ErrorKind};
+use stead_sys::sort::Order as _;
 use stead_view::{Move, MoveRequest};
 
 use super::source::Selected;
@@ -172,7 +173,7 @@ fn outermost(selected: &Selected, copies: &Copies) -> NodeApiResult<Vec<Item>> {
     // Of two items with one path, a dynamic volume or else the first is the outer one.
     let rank = |index: usize| (survey.real(index), survey.item(index).volume().is_none(), index);
     let mut sorted: Vec<usize> = copies.keys().copied().collect();
-    sorted.sort_by_key(|index| rank(*index));
+    sorted.order_by_key(|index| rank(*index));
     let mut kept: Vec<(usize, Item)> = Vec::new();
     for index in sorted {
         let inner = &copies[&index];

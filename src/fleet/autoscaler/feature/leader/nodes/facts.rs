@@ -14,6 +14,7 @@ use stead_model::volume_claim::VolumeLocality;
 use stead_model::volume_use::NamedVolumeUser;
 use stead_model::{Allocation, ClientStatus, JobType, Node, NodeStatus, ephemeral_disk};
 use stead_state::State;
+use stead_sys::sort::Order as _;
 use stead_view::{AutoscalerServer, RaftConfiguration};
 
 use super::{Nodes, data};
@@ -35,7 +36,7 @@ pub(super) fn nodes<'a>(state: &'a State, name: &str) -> Vec<&'a Arc<Node>> {
         node.name == name || node.attributes.get("unique.hostname").is_some_and(|it| it == name)
     };
     let mut nodes: Vec<_> = state.nodes().filter(has_name).collect();
-    nodes.sort_by_key(|node| node.create_index);
+    nodes.order_by_key(|node| node.create_index);
     nodes
 }
 

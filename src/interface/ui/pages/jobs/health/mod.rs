@@ -11,6 +11,7 @@ use std::cmp::Reverse;
 use maud::Markup;
 use stead_model::AllocMetric;
 use stead_model::reason::DeploymentCause;
+use stead_sys::sort::Order as _;
 use stead_view::status::{DeploymentStatus, JobStatus};
 use stead_view::{Deployment, JobReport};
 
@@ -69,7 +70,7 @@ pub(super) fn assess_as(job: &JobReport, is_project: bool, now: i64) -> Health {
     }
     let mut problems =
         if job.is_parent() { of_runs(job, now) } else { of_allocations(job, is_project, now) };
-    problems.sort_by_key(|problem| Reverse(problem.tone));
+    problems.order_by_key(|problem| Reverse(problem.tone));
     match problems.first() {
         Some(first) => Health { tone: first.tone, label: first.label, problems },
         None => Health::calm(state(job, is_project)),

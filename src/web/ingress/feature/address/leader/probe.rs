@@ -11,6 +11,7 @@ use stead_feature::calls::{json_body, read_json};
 use stead_feature::{Context, Store};
 use stead_model::{Node, NodeStatus};
 use stead_sys::clock;
+use stead_sys::sort::Order as _;
 
 use crate::feature::address::node::Report;
 use crate::feature::address::plan::Peer;
@@ -60,7 +61,7 @@ impl Prober {
             peers.push(self.record(node, report.unwrap_or_else(failed), started));
         }
         remove_shared_addresses(&mut peers);
-        peers.sort_by(|a, b| a.name.cmp(&b.name));
+        peers.order_by(|a, b| a.name.cmp(&b.name));
         Round { floating, peers, is_complete }
     }
 
