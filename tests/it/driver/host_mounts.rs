@@ -81,6 +81,20 @@ async fn shim_keeps_no_copy_of_the_hosts_mount_table() {
     fixture.assert_nothing_is_left();
 }
 
+#[tokio::test]
+async fn container_starts_with_a_read_only_copy_of_the_hosts_cgroups() {
+    if !may_run() {
+        return;
+    }
+    let fixture = Fixture::with("m-sys", Settings { volumes: true, ..Settings::default() });
+    let mut config = shell("test -d /host/sys/fs/cgroup");
+    config["volumes"] = json!(["/sys:/host/sys:ro"]);
+    let task = fixture.start("docker", config, context(&fixture)).await;
+    assert_eq!(within(task.wait()).await.exit_code, 0);
+    within(task.destroy()).await.unwrap();
+    fixture.assert_nothing_is_left();
+}
+
 async fn exec_output(task: &TaskHandle, script: &str, tty: bool) -> String {
     let mut exec_request = request(&["sh", "-c", script]);
     exec_request.tty = tty;

@@ -103,10 +103,10 @@ fn bundle_paths(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let (spec, memory) = (read_config(dir)?, dir.join(MEMORY_DIR));
     let binds = spec.mounts().iter().flatten().filter(|it| it.typ().as_deref() == Some("bind"));
     let namespaces = spec.linux().iter().flat_map(|linux| linux.namespaces().iter().flatten());
-    let mut paths = vec![dir.to_owned(), fs::read_link(&memory).unwrap_or(memory)];
+    let mut paths: Vec<_> = Layout::detect()?.mounts().into_iter().map(Path::to_owned).collect();
+    paths.extend([dir.to_owned(), fs::read_link(&memory).unwrap_or(memory)]);
     paths.extend(binds.filter_map(|bind| bind.source().clone()));
     paths.extend(namespaces.filter_map(|namespace| namespace.path().clone()));
-    paths.extend(Layout::detect()?.mounts().into_iter().map(Path::to_owned));
     Ok(paths)
 }
 

@@ -91,7 +91,9 @@ pub(super) fn open_staged(dir: &Path) -> io::Result<OwnedFd> {
 
 /// Mounts a tmpfs at `root`, and each of `paths` with its submounts at the same path inside it.
 fn assemble(root: &Path, mut paths: Vec<PathBuf>) -> io::Result<()> {
-    paths.extend(KERNEL_DIRS.map(PathBuf::from));
+    // libcontainer uses the first mount of a cgroup v1 controller, and a volume can hold a
+    // read-only copy of it.
+    paths.splice(0..0, KERNEL_DIRS.map(PathBuf::from));
     let is_nested = |path: &Path| paths.iter().any(|top| top != path && path.starts_with(top));
     // `root` can be under one of the paths, so all are cloned before it is mounted.
     let mut trees = Vec::new();
