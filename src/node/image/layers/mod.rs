@@ -220,7 +220,7 @@ pub(crate) fn unpack<R: Read>(
                     diff_id: expected.diff_id,
                 });
             }
-            Ok(Unpacked { size: inflated.bytes(), entries, implicit_dirs })
+            Ok(Unpacked { size: HashingReader::bytes(&inflated), entries, implicit_dirs })
         }
         Err(error) => Err(prefer_digest_mismatch(error, &mut inflated.get_mut().decoder, expected)),
     }
