@@ -8,7 +8,7 @@ key=x-stead-user-namespace
 keeps_containers() {
   local before
   before=$(compose ps -q)
-  stead project apply demo 2>&1 | tee "$WORK/applied"
+  stead project apply demo
   up
   [ "$(compose ps -q)" = "$before" ]
 }
@@ -21,7 +21,7 @@ stead job inspect demo | jq 'del(.Job.Meta["stead_user_namespace", "stead_user_n
 services=('a: volumes: [./data:/data], userns_mode: host' 'b: userns_mode: keep-id')
 project '' "${services[@]}"
 keeps_containers
-grep 'userns_mode. is ignored' "$WORK/applied"
+printed 'is ignored, because the project predates'
 has_host_users b
 stead backup init "$WORK/backups"
 
