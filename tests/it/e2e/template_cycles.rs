@@ -61,7 +61,7 @@ impl Member {
         // A service that has never been healthy stays listed.
         let alloc = other.0.iter().nth_back(2).unwrap().display();
         eventually("the checks pass", || {
-            let checks = agent.api(&format!("/v1/client/allocation/{alloc}/checks"));
+            let checks = agent.try_api(&format!("/v1/client/allocation/{alloc}/checks"))?;
             let task = other.0.iter().nth_back(1)?.to_str()?;
             checks
                 .as_object()?
