@@ -39,4 +39,4 @@ prints 'sleep 1002' compose -p demo exec -T db ps
 falls_asleep
 touch "$(data_dir)/broken"
 refused web stead job wake demo
-eventually prints 'Task web' alerts
+eventually prints 'Service web' alerts
