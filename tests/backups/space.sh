@@ -30,7 +30,7 @@ eventually has_only_deletion
 
 leave_free 30
 push 'sleep 9003'
-refused 'not enough disk space' stead job upgrade a
+refused 'a snapshot of a_data does not fit' stead job upgrade a
 has_only_deletion
 
 rm "$WORK/data/filler"
