@@ -33,8 +33,9 @@ stead backup init "$WORK/backups"
 push 'sleep 777'
 stead job upgrade shop
 stead project env shop A=b
+replaced=$(stead app status -t '{{.Version.Number}}' shop)
 stead backup restore -yes -job shop
 stead project revert shop 1
 runs 999
-stead project revert shop 2
+stead project revert shop "$replaced"
 runs 777
