@@ -131,7 +131,7 @@ fn update_a_job_and_pass_a_secret() {
     assert_eq!(lab.sh("server1", &script), "version 1\nversion 1\n");
 
     preload(&lab, "redis:7", "redis-server");
-    let output = lab.follow("guides/services-and-templates", "Pass a secret to a task");
+    let output = lab.follow("guides/jobs", "Pass a secret to a task");
     assert!(output.contains("10.0.0.1:6380"), "{output}");
     let ping = "password=$(stead var get -item password nomad/jobs/redis)
                 stead alloc exec -job redis redis-cli ping
