@@ -106,10 +106,11 @@ fn print(name: &str, found: Option<&MemoryByCount>, counts: &[usize], each: Opti
 /// count.
 fn measure_stead(parent: &Path, work: Workload<'_>, counts: &[usize]) -> MemoryByCount {
     let agent = Agent::start(parent);
-    let mut wire = agent.wire();
     let mut found = MemoryByCount::new();
     for count in counts {
         if *count > 0 {
+            // The agent closes a connection that is idle during the rest.
+            let mut wire = agent.wire();
             submit(&mut wire, &job("bench", work, *count));
             wait_until(&mut wire, "bench", "running", *count);
         }
