@@ -76,7 +76,7 @@ impl Session {
         // The empty entry has kept admission from pinning an image. The next plan would remove it,
         // and restart the service for that.
         let tasks = draft.version.job.task_groups.iter_mut().flat_map(|it| &mut it.tasks);
-        for task in tasks.filter(|_| undo.is_some()) {
+        for task in tasks.filter(|_| edit.revert_to.is_some()) {
             task.meta.retain(|key, value| key != FROM_META || !value.is_empty());
         }
         draft.version.definition = Some(definition);

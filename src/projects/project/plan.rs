@@ -18,7 +18,7 @@ use stead_sys::{clock, ids};
 
 use crate::problem::{self, Rejection};
 use crate::session::Session;
-use crate::{Record, adopt, delete, describe, edit, variables, volumes};
+use crate::{Record, adopt, delete, describe, edit, images, variables, volumes};
 
 /// An edit that can be applied.
 pub(crate) struct Prepared {
@@ -130,14 +130,7 @@ async fn derive(
     }
     let api = &session.api();
     let mut plan = Box::pin(deploy::plan_with(api, &loaded, &request, &choices)).await?;
-    let running = job.as_deref().map(Image::all).unwrap_or_default();
-    for image in undo.iter().flat_map(|it| it.images) {
-        if let Some(service) = project.service(&image.task)
-            && image.find_in(&running).is_none_or(|it| it.reference != image.reference)
-        {
-            plan.set_image(&image.task, service.image.as_str(), &image.reference);
-        }
-    }
+    return_to_images(&mut plan, record, project, edit, undo)?;
     if !edit.ignores_docker_data {
         let (switch, listed) = ("\"Ignore data in Docker\"", ready(Vec::new()));
         let checked = deploy::check_docker_data(api, project, &plan, switch, listed);
@@ -151,6 +144,30 @@ async fn derive(
     preview.version = current_number(record);
     preview.warnings.splice(..0, warnings);
     Ok(Prepared { definition, plan, preview, notes })
+}
+
+/// Selects the earlier images for an undo, or for a revert that undoes a restore.
+fn return_to_images(
+    plan: &mut Plan,
+    record: &Record,
+    project: &Project,
+    edit: &Edit,
+    undo: Option<Return<'_>>,
+) -> NodeApiResult<()> {
+    let running = record.job().as_deref().map(Image::all).unwrap_or_default();
+    let wanted = match (undo, edit.revert_to) {
+        (Some(undo), _) => undo.images.to_vec(),
+        (None, Some(number)) => images::of_revert(record, number, &running)?,
+        (None, None) => Vec::new(),
+    };
+    for image in &wanted {
+        if let Some(service) = project.service(&image.task)
+            && image.find_in(&running).is_none_or(|it| it.reference != image.reference)
+        {
+            plan.set_image(&image.task, service.image.as_str(), &image.reference);
+        }
+    }
+    Ok(())
 }
 
 /// Returns the new definition, and warnings.

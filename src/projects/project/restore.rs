@@ -18,6 +18,7 @@ use stead_plan::access;
 use stead_sys::error::ErrorKind;
 
 use crate::fingerprint::{fingerprint, matches};
+use crate::images::restore_step;
 
 use crate::{Projects, Record, adopt, plan};
 
@@ -92,9 +93,7 @@ pub async fn commit(
             .current()
             .is_some_and(|it| it.version.number > number && matches(&it.job, &restored));
         if let Some(definition) = saved.definition.as_ref().filter(|_| !is_added) {
-            record
-                .append_as(definition, "stead", &saved.note, &format!("restore of {number}"))
-                .await?;
+            record.append_as(definition, "stead", &saved.note, &restore_step(number)).await?;
         }
         let is_current = saved.definition.is_none()
             && record.current().is_some_and(|it| matches(&it.job, &restored));
@@ -148,7 +147,7 @@ pub async fn note(
     let Some((Ok(definition), old)) = entry.map(|it| (record.definition(it), it.clone())) else {
         return Ok(());
     };
-    record.append_as(&definition, "stead", cause, &format!("restore of {number}")).await?;
+    record.append_as(&definition, "stead", cause, &restore_step(number)).await?;
     // A direct edit of the job or its variables must stay recognizable.
     if let Some(new) = record.head.entries.last_mut() {
         (new.job, new.variables) = (old.job, old.variables);
