@@ -14,6 +14,7 @@ while [ $# -gt 0 ]; do
     --arm64) architecture=aarch64 ;;
     --static) linkage=-static rustc_flags+=(-C target-feature=+crt-static) ;;
     --profile) profile=${2:?--profile needs a name} && shift ;;
+    --layout) shift ;; # Scripts for 0.3.0 can pass it.
     *) echo "build.sh: unknown option $1; expected --arm64, --static or --profile NAME" >&2 && exit 2 ;;
   esac
   shift

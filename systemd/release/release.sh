@@ -22,7 +22,8 @@ while [ $# -gt 0 ]; do
     --out) out=$2 ;;
     --tag) tag=$2 ;;
     --skip)
-      [[ $2 =~ ^(arm64|screenshots|sources)$ ]] || fail "invalid step ${2@Q}: expected arm64, screenshots or sources"
+      # Scripts for 0.3.0 can name its step `layout`.
+      [[ $2 =~ ^(arm64|layout|screenshots|sources)$ ]] || fail "invalid step ${2@Q}: expected arm64, screenshots or sources"
       skipped+=" $2"
       ;;
     *) usage ;;
