@@ -63,7 +63,7 @@ impl Store {
         let pins = LayerPins::new(&self.inner, &diff_ids);
         diff_ids.retain(|id| !self.inner.disk.layer(id).is_dir());
         let (missing, scratch) = (diff_ids.into_iter().collect(), self.inner.disk.scratch()?);
-        let writeback = self.inner.disk.writeback()?;
+        let writeback = Writeback::open(&self.inner)?;
         Ok(Incoming { record: Arc::new(record), config, missing, scratch, writeback, _pins: pins })
     }
 

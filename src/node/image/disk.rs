@@ -39,7 +39,6 @@ use super::digest::Digest;
 use super::error::ImageError;
 use super::inventory::{Layer, Record, Target};
 use super::parents::{self, LayerDirs};
-use super::writeback::Writeback;
 
 const FORMAT: u32 = 1;
 
@@ -225,7 +224,7 @@ impl Disk {
         Ok(contents)
     }
 
-    fn layers_on_disk(&self) -> Result<BTreeMap<Digest, PathBuf>, ImageError> {
+    pub(crate) fn layers_on_disk(&self) -> Result<BTreeMap<Digest, PathBuf>, ImageError> {
         let paths = list_dir(&self.root.join("layers"))?;
         Ok(paths
             .into_iter()
@@ -352,8 +351,8 @@ impl Disk {
         Ok((root, others))
     }
 
-    pub(crate) fn writeback(&self) -> Result<Arc<Writeback>, ImageError> {
-        Writeback::open(&self.root)
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
     }
 
     pub(crate) fn write_image(&self, record: &Record, config: &str) -> Result<(), ImageError> {

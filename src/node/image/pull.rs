@@ -308,10 +308,10 @@ async fn install(
     let lease = inner.lease(id);
     let _pins = LayerPins::new(inner, &config.diff_ids);
     progress.emit(Event::Layers(config.diff_ids.len()));
-    let writeback = inner.disk.writeback()?;
+    let writeback = Writeback::open(inner)?;
     let progress = &writeback.counting(progress.clone());
     let layers = futures::stream::iter(config.diff_ids.iter().copied().zip(plan.layers))
-        .map(|(diff_id, source)| layer(inner, image, diff_id, source, progress))
+        .map(|(diff_id, source)| layer(&writeback, image, diff_id, source, progress))
         .buffer_unordered(MAX_CONCURRENT_LAYERS_PER_IMAGE)
         .try_for_each(|()| std::future::ready(Ok(())));
     writeback.during(image, layers).await?;
@@ -406,12 +406,13 @@ pub(crate) async fn write_record(
 
 /// Fetches one layer into the store, or waits for a concurrent fetch of the same layer.
 async fn layer(
-    inner: &Arc<Inner>,
+    writeback: &Arc<Writeback>,
     image: &str,
     diff_id: Digest,
     source: LayerSource,
     progress: &Progress,
 ) -> Result<(), ImageError> {
+    let inner = &writeback.inner;
     let _guard = inner.fetch_lock(diff_id.to_string()).await;
     if inner.inventory().layer(&diff_id).is_some() {
         progress.emit(Event::Present(diff_id));
@@ -429,7 +430,7 @@ async fn layer(
             let (sender, receiver) = mpsc::channel(CHUNK_CHANNEL_CAPACITY);
             // Moving the sender into the future drops it on completion, which unblocks the reader.
             let sending = async move { remote.send(&blob, &sender).await };
-            let unpacking = unpack(inner, image, BlobReader::new(receiver), expected, progress);
+            let unpacking = unpack(writeback, image, BlobReader::new(receiver), expected, progress);
             let (sent, unpacked) = futures::join!(sending, unpacking);
             sent.map_err(|source| ImageError::Registry { image: image.to_owned(), source })?;
             unpacked
@@ -439,33 +440,36 @@ async fn layer(
                 range.map_err(|source| ImageError::Local { image: image.to_owned(), source })?;
             progress.emit(Event::Started { layer: diff_id, bytes: Some(range.length) });
             let expected = Expected { blob: digest.map(|digest| (digest, range.length)), diff_id };
-            unpack(inner, image, range, expected, progress).await
+            unpack(writeback, image, range, expected, progress).await
         }
     }
 }
 
 /// Unpacks a blob on a blocking thread and publishes the layer.
 async fn unpack<R: Read + Send + 'static>(
-    inner: &Arc<Inner>,
+    writeback: &Arc<Writeback>,
     image: &str,
     blob: R,
     expected: Expected,
     progress: &Progress,
 ) -> Result<(), ImageError> {
-    let (inner, name, reporter) = (Arc::clone(inner), image.to_owned(), progress.clone());
+    let (writeback, name, reporter) = (Arc::clone(writeback), image.to_owned(), progress.clone());
     blocking(image, move || {
+        let inner = &writeback.inner;
         let to_error = |source| {
             let (image, layer) = (name.clone(), expected.diff_id);
-            prefer_no_room(&inner, ImageError::Layer { image, layer, source: Box::new(source) })
+            prefer_no_room(inner, ImageError::Layer { image, layer, source: Box::new(source) })
         };
         let staged = Staged::new(inner.disk.scratch()?)?;
         let clone = |file: &File| file.try_clone().map_err(LayerError::Store).map_err(to_error);
         let (root, discard) = (clone(&staged.root)?, clone(&staged.discard)?);
-        let blob = ProgressReader { reader: blob, layer: expected.diff_id, progress: &reporter, inner: &inner };
+        let blob = ProgressReader { reader: blob, layer: expected.diff_id, progress: &reporter, inner };
         let unpacked = layers::unpack(blob, &expected, root, discard, inner.config.limit).map_err(to_error)?;
         let layer = Layer { diff_id: expected.diff_id, size: unpacked.size };
         inner.disk.publish_layer(&staged, &layer, &unpacked.implicit_dirs)?;
         inner.inventory().add_layer(layer);
+        // This thread outlives a pull that has failed.
+        writeback.check(Some(layer.diff_id))?;
         tracing::debug!(image = %name, layer = %layer.diff_id, size = layer.size, entries = unpacked.entries, "layer unpacked");
         reporter.emit(Event::Done(layer.diff_id));
         Ok(())
