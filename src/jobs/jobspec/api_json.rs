@@ -59,7 +59,10 @@ impl Reader<'_> {
             JsonNode::Array(_) => "a list",
             JsonNode::Object(_) => "an object",
         };
-        let detail = format!("{path} must be {expected}, not {found}.");
+        self.error(json, format!("{path} must be {expected}, not {found}."))
+    }
+
+    fn error(&mut self, json: &Json, detail: String) -> Out {
         self.diagnostics.add(self.span(json.start, json.end), "Failed to parse JSON job", detail);
         Out::Null
     }
@@ -156,7 +159,9 @@ impl Reader<'_> {
                 .map(Out::from)
                 .or_else(|_| u64::try_from(value).map(Out::from))
                 .unwrap_or(Out::Null),
-            None => self.type_error(json, path, &format!("a whole number from {low} to {high}")),
+            None => {
+                self.error(json, format!("{path} must be a whole number from {low} to {high}."))
+            }
         }
     }
 
