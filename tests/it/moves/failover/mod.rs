@@ -47,6 +47,25 @@ fn start(text: &str) -> Option<Nodes> {
     Some(lab)
 }
 
+/// Like [`start`], and also returns the directory of `rows` on each node.
+fn start_with_static_volume() -> Option<([tempfile::TempDir; 3], Nodes)> {
+    let mut lab = Nodes::new(STEAD)?;
+    let disks = [0, 1, 2].map(|_| tempfile::tempdir().unwrap());
+    for disk in &disks {
+        let volume = format!(
+            "client {{\nhost_volume \"rows\" {{\npath = \"{}\"\n}}\n}}\n",
+            disk.path().display()
+        );
+        lab.add(&format!("{NO_MESH}{volume}")).spawn();
+    }
+    lab.await_nodes();
+    let group = "volume \"rows\" {\ntype = \"host\"\nsource = \"rows\"\n}";
+    let mount = "volume_mount {\nvolume = \"rows\"\ndestination = \"/data\"\n}";
+    let meta = format!("meta {{\n{EVERY_SECOND}\n}}\ngroup");
+    deploy(&lab, &job("app", group, "", mount, WRITER).replacen("group", &meta, 1));
+    Some((disks, lab))
+}
+
 /// Waits until `node` has a copy of everything that was written before the call.
 fn await_copy(lab: &Nodes, node: usize) {
     let called = Instant::now();
@@ -209,20 +228,7 @@ fn a_fenced_job_fails_over_without_a_command() {
 
 #[test]
 fn a_static_volume_is_backed_up_and_moved_after_a_failover() {
-    let Some(mut lab) = Nodes::new(STEAD) else { return };
-    let disks = [0, 1, 2].map(|_| tempfile::tempdir().unwrap());
-    for disk in &disks {
-        let volume = format!(
-            "client {{\nhost_volume \"rows\" {{\npath = \"{}\"\n}}\n}}\n",
-            disk.path().display()
-        );
-        lab.add(&format!("{NO_MESH}{volume}")).spawn();
-    }
-    lab.await_nodes();
-    let group = "volume \"rows\" {\ntype = \"host\"\nsource = \"rows\"\n}";
-    let mount = "volume_mount {\nvolume = \"rows\"\ndestination = \"/data\"\n}";
-    let meta = format!("meta {{\n{EVERY_SECOND}\n}}\ngroup");
-    deploy(&lab, &job("app", group, "", mount, WRITER).replacen("group", &meta, 1));
+    let Some((disks, lab)) = start_with_static_volume() else { return };
     let (server, file) = (lab.server(), |node: usize| disks[node].path().join("file"));
     fs::write(file(1), vec![1; 8 << 20]).unwrap();
     server.ok(&["backup", "init", server.dir().join("repository").to_str().unwrap()]);

@@ -1,14 +1,19 @@
-//! An operation that is stuck on the lost node does not block a failover, or undo it later.
+//! An operation that is stuck on the lost node does not block a failover, or undo it later. Of a
+//! queued move and a queued failover, the second changes nothing.
 
 use std::fs;
+use std::path::PathBuf;
 
 use stead_testkit::lab::{Nodes, eventually};
 
-use super::{CONFIG, EVERY_SECOND, app, await_copy, current, deploy, ended, lose, start};
+use super::{
+    CONFIG, EVERY_SECOND, app, await_copy, current, deploy, ended, lose, start,
+    start_with_static_volume,
+};
 use crate::STEAD;
 use crate::image::fixture::push_script;
 use crate::moves::{NO_MESH, job, node_of, only_copy, settled, start_nodes_with_registry};
-use crate::operations::{await_idle, await_phase, start_restore};
+use crate::operations::{WAITING, await_idle, await_phase, start_restore};
 
 /// Ignores the signal to stop while the volume has the file `hold`, and removes that at its start.
 const SCRIPT: &str = "/bin/busybox rm -f /data/hold; \
@@ -53,11 +58,9 @@ fn a_restore_is_abandoned_and_its_job_starts_again() {
     lab.server().ok(&["backup", "run"]);
 }
 
-#[test]
-fn a_backup_that_a_failover_overtakes_is_partial() {
-    let Some(lab) = start(&app(EVERY_SECOND, TASK, SCRIPT)) else { return };
+/// Returns the text of a job whose dump delays the backup, and the file whose removal ends it.
+fn start_slow_backup(lab: &Nodes) -> (String, PathBuf) {
     let server = lab.server();
-    write_and_copy(&lab, &["file"]);
     server.ok(&["backup", "init", server.dir().join("repository").to_str().unwrap()]);
     let dump = "meta { stead_backup_dump = \": >/d/hold; \
         while [ -e /d/hold ]; do /bin/busybox sleep 0.1; done; echo rows\" }";
@@ -69,9 +72,18 @@ fn a_backup_that_a_failover_overtakes_is_partial() {
     let slow = job("slow", &here, "volumes = [\"gate:/d\"]", dump, &script);
     server.ok(&["node", "eligibility", "-enable", "-self"]);
     server.ok(&["job", "run", &server.job("slow.hcl", &slow)]);
-    let hold = only_copy(&lab, "gate", 0).join("hold");
+    let hold = only_copy(lab, "gate", 0).join("hold");
     server.ok(&["backup", "run", "-detach"]);
     eventually("the dump runs", || hold.exists().then_some(()));
+    (slow, hold)
+}
+
+#[test]
+fn a_backup_that_a_failover_overtakes_is_partial() {
+    let Some(lab) = start(&app(EVERY_SECOND, TASK, SCRIPT)) else { return };
+    let server = lab.server();
+    write_and_copy(&lab, &["file"]);
+    let (slow, hold) = start_slow_backup(&lab);
     server.ok(&["job", "failover", "-yes", "-from-copy", "app"]);
     ended(&lab);
     fs::remove_file(hold).unwrap();
@@ -80,6 +92,32 @@ fn a_backup_that_a_failover_overtakes_is_partial() {
     });
     server.ok(&["job", "run", &server.job("slow.hcl", &slow.replace(": >/d/hold;", ""))]);
     server.ok(&["backup", "run"]);
+}
+
+/// Plans both `job` commands during a backup. The second gets its lease when the first releases it.
+fn run_queued(lab: &Nodes, commands: [&[&str]; 2]) {
+    await_copy(lab, 2);
+    let (server, (_, hold)) = (lab.server(), start_slow_backup(lab));
+    server.ok(&["node", "eligibility", "-disable", "-self"]);
+    for command in commands {
+        server.ok(&[&["job", command[0], "-detach"], &command[1..]].concat());
+        await_phase(server, command[0], WAITING);
+    }
+    fs::remove_file(hold).unwrap();
+}
+
+#[test]
+fn a_failover_that_waited_for_a_move_leaves_no_old_copy() {
+    let Some((disks, lab)) = start_with_static_volume() else { return };
+    fs::write(disks[1].path().join("file"), "current").unwrap();
+    run_queued(&lab, [&["move", "app", &lab.name(2)], &["failover", "-yes", "app"]]);
+    assert_eq!(settled(&lab)["Status"], "succeeded");
+    let last = ended(&lab);
+    assert!(last["Error"].as_str().unwrap().contains("is no longer on"), "{last}");
+    lab.server().watch("/v1/standby", "only the new copy is left", |all| {
+        (all[0]["Node"] == lab.name(1) && all[1].is_null()).then_some(())
+    });
+    assert_eq!(fs::read_to_string(disks[2].path().join("file")).unwrap(), "current");
 }
 
 #[test]

@@ -156,8 +156,10 @@ impl Run<'_> {
             set.failover = Some(entry.view.id.clone());
             (is_free && set.epoch == entry.epoch).then_some(()).ok_or_else(changed)
         };
-        let set = Set::update(self.store, &entry.set, take).await?;
+        // The lease keeps the result valid. A move that has just released its own lease is retiring
+        // the set, which it cannot do once the set is taken.
         plan::check_source(self.store, &entry.plan)?;
+        let set = Set::update(self.store, &entry.set, take).await?;
         if entry.back.undoes.is_some() {
             return Ok(set);
         }
