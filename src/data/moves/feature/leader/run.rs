@@ -238,7 +238,7 @@ impl Run<'_> {
         // Later allocations cannot have found the volumes.
         let until = self.store.0.state().index();
         stop_allocs(self.store, move |state| jobs::latecomers(state, journal, until)).await?;
-        self.vacate_for_standby().await;
+        self.vacate_for_standby().await?;
         let journal = &self.journal;
         self.call::<()>(&journal.source, Action::Release).await?;
         Ok(if journal.view.kept.is_empty() {
@@ -252,7 +252,7 @@ impl Run<'_> {
 
     /// Moves the outdated static volumes and host paths of jobs with a standby copy to the trash,
     /// because a node with data in their place cannot be the standby.
-    async fn vacate_for_standby(&mut self) {
+    async fn vacate_for_standby(&mut self) -> NodeApiResult<()> {
         let (journal, state) = (&self.journal, self.store.0.state());
         let has_standby = journal
             .jobs()
@@ -262,17 +262,18 @@ impl Run<'_> {
         let mut items = journal.items.clone();
         items.retain(|item| item.is_written && item.has_fixed_path());
         if !has_standby || is_kept || journal.no_trash || items.is_empty() {
-            return;
+            return Ok(());
         }
         for item in &mut items {
             item.target_path.clone_from(&item.path);
         }
-        Box::pin(retire::superseded(self.cx, self.store, &journal.source)).await;
+        Box::pin(retire::superseded(self.cx, self.store, &journal.source)).await?;
         // After a failure, the warnings about the outdated paths still apply.
         if self.call::<()>(&journal.source, Action::Retire(items)).await.is_ok() {
             self.journal.view.warnings.retain(|it| !it.ends_with(OUT_OF_DATE));
             self.note_trash(self.journal.source.clone()).await;
         }
+        Ok(())
     }
 
     async fn discard(&mut self) -> NodeApiResult<Step> {

@@ -4,7 +4,7 @@ use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_state::State;
-use stead_sys::error::Error;
+use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 use stead_view::Standby;
 
@@ -27,16 +27,20 @@ pub(super) async fn unwanted(cx: &Moves, store: &Store, set: &Set) -> NodeApiRes
 }
 
 /// Retires the sets whose jobs have left `source`. A move calls this before it clears their paths
-/// there, which would afterwards look like a loss.
-pub(crate) async fn superseded(cx: &Moves, store: &Store, source: &NodeId) {
+/// there, which would afterwards look like a loss. Fails if a retry may retire another set.
+pub(crate) async fn superseded(cx: &Moves, store: &Store, source: &NodeId) -> NodeApiResult<()> {
     let state = store.0.state();
     for set in Set::all(&state).iter().filter(|it| it.source == *source && !it.is_retired) {
         let mut jobs = set.jobs.iter().filter_map(|key| state.job(key));
         if duty::is_superseded(&state, set) && jobs.all(|job| duty::has_left(&state, set, job)) {
-            // The copy is kept after a failure, and the loop of its set reports the cause.
-            drop(unwanted(cx, store, set).await);
+            match unwanted(cx, store, set).await {
+                Err(error) if error.kind == ErrorKind::Unavailable => return Err(error),
+                // The copy is kept after a refusal, and the loop of its set reports the cause.
+                Ok(()) | Err(_) => {}
+            }
         }
     }
+    Ok(())
 }
 
 /// Fails unless the source has all data of the copy, apart from volumes that were deleted or moved.
