@@ -121,6 +121,18 @@ fn a_failover_that_waited_for_a_move_leaves_no_old_copy() {
 }
 
 #[test]
+fn a_move_that_waited_for_a_failover_overwrites_nothing() {
+    let Some((disks, lab)) = start_with_static_volume() else { return };
+    fs::write(disks[1].path().join("file"), "current").unwrap();
+    lab.server().ok(&["job", "stop", "app"]);
+    run_queued(&lab, [&["failover", "-yes", "app"], &["move", "-overwrite", "app", &lab.name(2)]]);
+    assert_eq!(ended(&lab)["Status"], "succeeded");
+    let last = settled(&lab);
+    assert!(last["Error"].as_str().unwrap().contains("is no longer on"), "{last}");
+    assert_eq!(fs::read_to_string(disks[2].path().join("file")).unwrap(), "current");
+}
+
+#[test]
 fn a_move_to_the_standby_makes_way() {
     let Some(mut lab) = start(&app(EVERY_SECOND, TASK, SCRIPT)) else { return };
     write_and_copy(&lab, &["file", "hold"]);

@@ -19,7 +19,7 @@ use stead_view::{Move, TrashEntry, trash_notice};
 
 use super::claims::{self, Placement};
 use super::remote::Remote;
-use super::{copy, jobs};
+use super::{copy, jobs, plan};
 use crate::feature::journal::{Journal, Step};
 use crate::feature::protocol::Action;
 use crate::feature::standby::retire;
@@ -76,7 +76,9 @@ impl Operation for Run<'_> {
 
     async fn perform(&mut self, _: &Store) -> NodeApiResult<Option<Step>> {
         Ok(Some(match self.journal.step {
-            Step::Queued => Step::Copy,
+            Step::Queued => {
+                plan::check_on_source(self.store, &self.journal).map(|()| Step::Copy)?
+            }
             Step::Copy => copy::run(self).boxed().await.map(|()| Step::Switch)?,
             Step::Switch => self.switch().await.map(|()| Step::Observe)?,
             Step::LateSwitch => self.switch().await.map(|()| Step::Release)?,

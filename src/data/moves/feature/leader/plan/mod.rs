@@ -19,6 +19,7 @@ use stead_sys::sort::Order as _;
 use stead_sys::text::excerpt;
 use stead_view::MoveRequest;
 
+pub(crate) use self::source::check_on_source;
 pub(crate) use self::start::check_start;
 pub(crate) use self::target::check_placement;
 use crate::feature::journal::Journal;

@@ -14,7 +14,7 @@ use stead_sys::text::excerpt;
 use stead_view::MoveRequest;
 
 use super::{Purpose, find_node};
-use crate::feature::journal::{Item, Kind};
+use crate::feature::journal::{Item, Journal, Kind};
 use crate::feature::leader::remote::Remote;
 use crate::feature::leader::selection::{Selection, Survey, Use, User};
 use crate::feature::leader::users::{self, Located};
@@ -149,6 +149,21 @@ fn locate_all(store: &Store, state: &State) -> Vec<Located> {
     let jobs = state.jobs().filter(|job| job.parent_id.is_empty());
     let jobs = jobs.filter(|job| !project::is_one_off(job) || job.status != JobStatus::Dead);
     jobs.flat_map(|job| users::locate(state, job, &store.0.volume_claims(&job.key()))).collect()
+}
+
+/// Fails if an instance has left the source since `journal` was planned, as after a failover. The
+/// move could otherwise overwrite the current data on its destination.
+pub(crate) fn check_on_source(store: &Store, journal: &Journal) -> NodeApiResult<()> {
+    for Located { instance, nodes } in locate_all(store, &store.0.state()) {
+        let is_planned = journal.instances.iter().any(|it| {
+            it.job == instance.job && it.group == instance.group && it.index == instance.index
+        });
+        if is_planned && !nodes.is_empty() && !nodes.contains(&journal.source) {
+            let text = format!("job {} is no longer on {}", instance.job.id, journal.view.from);
+            return Err(Error::conflict(text).hint("see `stead job status`").into());
+        }
+    }
+    Ok(())
 }
 
 /// Returns the selection of a request, or `None` for the drain of a node with no data left.
