@@ -1,6 +1,7 @@
 //! A connection with or without TLS.
 
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -11,6 +12,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
 use crate::activity::{Activity, Phase};
+
+/// Slices of up to this total size are copied into one buffer for a write.
+const MAX_JOINED_BYTES: usize = 4096;
 
 /// A connection to a client or an instance.
 #[derive(Debug)]
@@ -31,6 +35,29 @@ macro_rules! delegate {
     };
 }
 
+/// Prefers `send` to `writev`, whose path through the file layer costs more than a small copy.
+fn write_slices(
+    stream: &mut Stream,
+    cx: &mut Context<'_>,
+    data: &[IoSlice<'_>],
+) -> Poll<io::Result<usize>> {
+    if let [only] = data {
+        return delegate!(stream, poll_write(cx, only));
+    }
+    let length: usize = data.iter().map(|slice| slice.len()).sum();
+    match stream {
+        Stream::Plain(socket) if length <= MAX_JOINED_BYTES => {
+            let mut space = [MaybeUninit::uninit(); MAX_JOINED_BYTES];
+            let mut joined = ReadBuf::uninit(&mut space);
+            for slice in data {
+                joined.put_slice(slice);
+            }
+            Pin::new(socket).poll_write(cx, joined.filled())
+        }
+        other => delegate!(other, poll_write_vectored(cx, data)),
+    }
+}
+
 macro_rules! impl_write {
     ($type:ty, $this:ident => $stream:expr) => {
         impl AsyncWrite for $type {
@@ -49,11 +76,7 @@ macro_rules! impl_write {
                 data: &[IoSlice<'_>],
             ) -> Poll<io::Result<usize>> {
                 let $this = self.get_mut();
-                match data {
-                    // `send` is cheaper than `writev`, which passes through the file layer.
-                    [only] => delegate!($stream, poll_write(cx, only)),
-                    _ => delegate!($stream, poll_write_vectored(cx, data)),
-                }
+                write_slices($stream, cx, data)
             }
 
             fn is_write_vectored(&self) -> bool {
@@ -110,5 +133,28 @@ impl AsyncRead for Watched {
             self.activity.enter(Phase::Head);
         }
         polled
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn slices_arrive_in_order_on_both_sides_of_the_limit() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut near, mut far) = (Stream::Plain(socket), listener.accept().await.unwrap().0);
+        for length in [10, MAX_JOINED_BYTES, MAX_JOINED_BYTES + 1] {
+            let sent: Vec<u8> = (0..251).cycle().take(length).collect();
+            let slices = [IoSlice::new(&sent[..3]), IoSlice::new(&[]), IoSlice::new(&sent[3..])];
+            assert_eq!(near.write_vectored(&slices).await.unwrap(), length);
+            let mut received = vec![0; length];
+            far.read_exact(&mut received).await.unwrap();
+            assert_eq!(received, sent);
+        }
     }
 }
