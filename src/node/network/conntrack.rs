@@ -15,9 +15,12 @@ use std::time::{Duration, Instant};
 
 use super::nfnetlink::Netlink;
 use super::nfnetlink::wire::{Attributes, Message, as_u16, attributes};
+use super::sysctl;
 
 /// Debounces setups and teardowns, and keeps the scan from competing with a task start.
 const FLUSH_DELAY: Duration = Duration::from_millis(250);
+/// Reading one entry takes about as long as scanning this many buckets.
+const BUCKETS_PER_ENTRY: u64 = 64;
 
 const SUBSYSTEM: u16 = as_u16(libc::NFNL_SUBSYS_CTNETLINK) << 8;
 const GET: u16 = SUBSYSTEM | 1;
@@ -97,10 +100,8 @@ impl ChangedPorts {
 /// Deletes every UDP flow whose original destination port is in `ports`.
 pub(crate) fn flush_udp_flows(ports: &BTreeSet<u16>) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
-    // A filtered dump covers only one address family.
-    for family in [libc::AF_INET, libc::AF_INET6] {
+    for request in dump_requests(is_table_sparse()) {
         let mut flows = Vec::new();
-        let request = dump_udp_request(as_u16(family).to_le_bytes()[0]);
         netlink.dump(request, |reply| flows.extend(flow_to(ports, reply.body)))?;
         for flow in flows {
             match netlink.request(flow.delete()) {
@@ -111,6 +112,24 @@ pub(crate) fn flush_udp_flows(ports: &BTreeSet<u16>) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns whether reading every entry is cheaper than a second scan of the table.
+fn is_table_sparse() -> bool {
+    let read = |key: &str| sysctl::read(key).ok()?.parse::<u64>().ok();
+    read("net/netfilter/nf_conntrack_count")
+        .zip(read("net/netfilter/nf_conntrack_buckets"))
+        .is_some_and(|(entries, buckets)| entries < buckets / BUCKETS_PER_ENTRY)
+}
+
+/// Builds dump requests that together cover all UDP flows. Each scans the whole table, and only one
+/// without a filter can cover both address families.
+fn dump_requests(is_sparse: bool) -> Vec<Message> {
+    if is_sparse {
+        return vec![Message::new(GET, 0, &[0; 4], &Attributes::default())];
+    }
+    let families = [libc::AF_INET, libc::AF_INET6];
+    families.map(|family| dump_udp_request(as_u16(family).to_le_bytes()[0])).into()
 }
 
 /// Builds a dump request for UDP flows. Kernels before 5.8 ignore the filter and return all flows,
@@ -149,5 +168,44 @@ impl Flow {
             key.bytes(ZONE, zone);
         }
         Message::new(DELETE, 0, &[self.family, 0, 0, 0], &key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::UdpSocket;
+
+    use super::*;
+    use crate::netns;
+
+    const TRACKING_RULES: &str = "add table inet t; \
+        add chain inet t c { type filter hook output priority 0; }; \
+        add rule inet t c ct state new accept";
+
+    fn count_flows(is_sparse: bool, port: u16) -> usize {
+        let (mut netlink, ports) = (Netlink::open().unwrap(), BTreeSet::from([port]));
+        let mut flows = Vec::new();
+        for request in dump_requests(is_sparse) {
+            netlink.dump(request, |reply| flows.extend(flow_to(&ports, reply.body))).unwrap();
+        }
+        flows.len()
+    }
+
+    #[test]
+    fn both_kinds_of_dump_find_the_flows_of_both_families() {
+        if !nix::unistd::geteuid().is_root() || !sysctl::has_ipv6() {
+            return;
+        }
+        let check = || -> io::Result<()> {
+            assert!(stead_sys::command::command("nft").arg(TRACKING_RULES).status()?.success());
+            for address in ["127.0.0.1:53", "[::1]:53", "127.0.0.1:54"] {
+                UdpSocket::bind(address)?.send_to(&[], address)?;
+            }
+            assert_eq!((count_flows(true, 53), count_flows(false, 53)), (2, 2));
+            flush_udp_flows(&BTreeSet::from([53]))?;
+            assert_eq!((count_flows(true, 53), count_flows(true, 54)), (0, 1));
+            Ok(())
+        };
+        netns::inside(netns::prepare(None).unwrap().namespace, check).unwrap();
     }
 }
