@@ -19,6 +19,10 @@ use super::sysctl;
 
 /// Debounces setups and teardowns, and keeps the scan from competing with a task start.
 const FLUSH_DELAY: Duration = Duration::from_millis(250);
+/// Minimum time from a later change to the flush, because that change may start a task too.
+const QUIET_TIME: Duration = Duration::from_millis(100);
+/// Maximum time from the first change to the flush, despite later changes.
+const MAX_FLUSH_DELAY: Duration = Duration::from_millis(500);
 /// Reading one entry takes about as long as scanning this many buckets.
 const BUCKETS_PER_ENTRY: u64 = 64;
 
@@ -50,6 +54,7 @@ struct Flow {
 #[derive(Debug, Default)]
 pub(crate) struct ChangedPorts {
     ports: BTreeSet<u16>,
+    first_change: Option<Instant>,
     due: Option<Instant>,
     flush: Option<JoinHandle<()>>,
 }
@@ -58,8 +63,9 @@ impl ChangedPorts {
     /// Schedules a flush of `ports`.
     pub(crate) fn schedule(&mut self, ports: impl Iterator<Item = u16>, now: Instant) {
         self.ports.extend(ports);
-        if !self.ports.is_empty() && self.due.is_none() {
-            self.due = Some(now + FLUSH_DELAY);
+        if !self.ports.is_empty() {
+            let first = *self.first_change.get_or_insert(now);
+            self.due = Some((now + QUIET_TIME).clamp(first + FLUSH_DELAY, first + MAX_FLUSH_DELAY));
         }
     }
 
@@ -77,7 +83,7 @@ impl ChangedPorts {
             self.due = Some(now + FLUSH_DELAY);
             return;
         }
-        self.due = None;
+        (self.first_change, self.due) = (None, None);
         let ports = std::mem::take(&mut self.ports);
         let flush = move || {
             if let Err(error) = flush_udp_flows(&ports) {
@@ -207,5 +213,15 @@ mod tests {
             Ok(())
         };
         netns::inside(netns::prepare(None).unwrap().namespace, check).unwrap();
+    }
+
+    #[test]
+    fn later_changes_postpone_the_flush_up_to_a_limit() {
+        let (mut changed, start) = (ChangedPorts::default(), stead_sys::clock::monotonic());
+        let at = |millis| start + Duration::from_millis(millis);
+        for (now, due) in [(0, 250), (100, 250), (240, 340), (330, 430), (420, 500)] {
+            changed.schedule(std::iter::once(53), at(now));
+            assert_eq!(changed.due(), Some(at(due)));
+        }
     }
 }
