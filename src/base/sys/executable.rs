@@ -7,23 +7,64 @@
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 use std::ops::Range;
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 
 const SMAPS: &str = "/proc/self/smaps";
 /// About one entry of [`SMAPS`]. The kernel walks the page tables of each mapping that is read.
 const BUFFER_BYTES: usize = 1024;
 
+// From `linux/userfaultfd.h`.
+const UFFD_API: u64 = 0xAA;
+const UFFD_USER_MODE_ONLY: libc::c_int = 1;
+const UFFD_FEATURE_WP_ASYNC: u64 = 1 << 15;
+const UFFDIO_API: libc::c_ulong = 0xC018_AA3F;
+const UFFDIO_REGISTER: libc::c_ulong = 0xC020_AA00;
+const UFFDIO_REGISTER_MODE_WP: u64 = 2;
+
 /// Unmaps the binary's code and constants. Does nothing without `/proc`.
 #[expect(unsafe_code, reason = "madvise has no safe wrapper")]
 pub fn unmap_pages() {
-    let Ok(smaps) = File::open(SMAPS) else { return };
-    let lines = BufReader::with_capacity(BUFFER_BYTES, smaps).lines().map_while(Result::ok);
-    let (code, constant) = ((unmap_pages as *const ()).addr(), SMAPS.as_ptr().addr());
-    for range in unmodified_mappings(lines, [code, constant]) {
+    for range in code_and_constants() {
         let start = std::ptr::without_provenance_mut(range.start);
         // SAFETY: the mapping lasts as long as the process, is read-only, and has no private page.
         // The next access therefore reads the same bytes from the file.
         unsafe { libc::madvise(start, range.len(), libc::MADV_DONTNEED) };
     }
+}
+
+/// Makes each fault in the binary map one page, not a block, while the descriptor is open. Returns
+/// `None` before Linux 6.7, and where `userfaultfd` is denied. Child processes are not affected.
+///
+/// The kernel has no setting for one process, but omits fault-around in a mapping whose writes
+/// are tracked. These mappings are never written, and asynchronous tracking never blocks a thread.
+#[expect(unsafe_code, reason = "userfaultfd has no safe wrapper")]
+pub(crate) fn disable_fault_around() -> Option<OwnedFd> {
+    // SAFETY: the call takes no pointer.
+    let fd = unsafe { libc::syscall(libc::SYS_userfaultfd, libc::O_CLOEXEC | UFFD_USER_MODE_ONLY) };
+    let fd = RawFd::try_from(fd).ok().filter(|fd| *fd >= 0)?;
+    // SAFETY: the descriptor is new and has no other owner.
+    let fd = unsafe { OwnedFd::from_raw_fd(fd) };
+    let ioctl = |request: libc::c_ulong, mut fields: [u64; 4]| {
+        // SAFETY: the argument of either request is a struct of at most four `u64`.
+        unsafe { libc::syscall(libc::SYS_ioctl, fd.as_raw_fd(), request, fields.as_mut_ptr()) == 0 }
+    };
+    let register = |range: Range<usize>| {
+        ioctl(UFFDIO_REGISTER, [range.start as u64, range.len() as u64, UFFDIO_REGISTER_MODE_WP, 0])
+    };
+    let is_supported = ioctl(UFFDIO_API, [UFFD_API, UFFD_FEATURE_WP_ASYNC, 0, 0]);
+    (is_supported && code_and_constants().into_iter().all(register)).then_some(fd)
+}
+
+/// Returns the resident size of the process's mapped files, which include its shared libraries.
+pub(crate) fn resident_kb() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    status.split_once("RssFile:")?.1.split_whitespace().next()?.parse().ok()
+}
+
+fn code_and_constants() -> Vec<Range<usize>> {
+    let Ok(smaps) = File::open(SMAPS) else { return Vec::new() };
+    let lines = BufReader::with_capacity(BUFFER_BYTES, smaps).lines().map_while(Result::ok);
+    unmodified_mappings(lines, [(unmap_pages as *const ()).addr(), SMAPS.as_ptr().addr()])
 }
 
 /// Returns the read-only mappings that contain one of `addresses`. Omits those with private pages,
@@ -96,5 +137,14 @@ mod tests {
             unmap_pages();
             assert!(!is_mapped());
         }
+        assert!(resident_kb().is_some());
+
+        let Some(_single_pages) = disable_fault_around() else { return };
+        for neighbour in [CONSTANT.len() / 2 - 4096, CONSTANT.len() / 2 + 4096] {
+            assert_eq!(*black_box(&CONSTANT[neighbour]), 7);
+        }
+        assert!(!is_mapped());
+        assert_eq!(*black_box(byte), 7);
+        assert!(is_mapped());
     }
 }

@@ -16,6 +16,9 @@ use crate::{allocator, daemon, executable};
 const REPORT_BYTES: u64 = 1 << 20;
 /// Time without a report after which a burst has ended.
 const QUIET_TIME: Duration = Duration::from_secs(1);
+/// Code that may stay mapped after a burst. Periodic work and the start of a container need about
+/// this much, and mapping it again page by page would slow each start.
+const MAX_RESIDENT_KB: u64 = 16 << 10;
 
 static ACTIVITY: Notify = Notify::const_new();
 
@@ -36,7 +39,15 @@ pub(crate) fn report_activity() {
 pub fn spawn_trimmer(tasks: &TaskSet) {
     let stop = tasks.stop_token();
     tasks.spawn("heap trimmer", async move {
-        after_bursts(&ACTIVITY, &stop, release_memory).await;
+        let single_pages = executable::disable_fault_around();
+        let release = || {
+            daemon::release_free_memory();
+            let is_small = executable::resident_kb().is_some_and(|kb| kb <= MAX_RESIDENT_KB);
+            if single_pages.is_none() || !is_small {
+                executable::unmap_pages();
+            }
+        };
+        after_bursts(&ACTIVITY, &stop, release).await;
     });
 }
 
