@@ -10,7 +10,7 @@ use super::digest::Digest;
 use super::disk::{self, Scratch};
 use super::error::ImageError;
 use super::inventory::Record;
-use super::pull::{LayerPins, write_record};
+use super::pull::{LayerPins, add_image, write_record};
 use super::reference::Reference;
 use super::store::{Image, Store, blocking};
 use super::writeback::Writeback;
@@ -74,14 +74,14 @@ impl Store {
         let publish = move || {
             for id in &incoming.missing {
                 inner.disk.move_layer_in(&incoming.scratch.layer(id), id)?;
+                incoming.writeback.check(Some(*id))?;
             }
             Ok(incoming)
         };
         let incoming = blocking(&name, publish).await?;
         let writeback = Arc::clone(&incoming.writeback);
         write_record(&self.inner, &name, &record, incoming.config.clone(), writeback).await?;
-        let now = self.inner.now_ms();
-        self.inner.inventory().add_image(Arc::clone(&record), now);
+        add_image(&self.inner, &name, &record)?;
         Ok(self.image(Reference::Id(record.id), &record, lease))
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 
 use super::config::Config;
 use super::digest::Digest;
-use super::disk::Staged;
+use super::disk::{Disk, Staged};
 use super::error::ImageError;
 use super::inventory::{Layer, Record, Target};
 use super::layers::{self, Expected, LayerError};
@@ -317,19 +317,24 @@ async fn install(
     writeback.during(image, layers).await?;
     let record = Arc::new(record(inner, image, id, config, plan.loaded)?);
     write_record(inner, image, &record, text, writeback).await?;
-    {
-        let now = inner.now_ms();
-        let mut inventory = inner.inventory();
-        inventory.add_image(Arc::clone(&record), now);
-        for name in names {
-            inventory.set_name(
-                name.clone(),
-                Target { image: id, manifest: plan.manifest, reported: plan.reported },
-            );
-        }
+    add_image(inner, image, &record)?;
+    for name in names {
+        let target = Target { image: id, manifest: plan.manifest, reported: plan.reported };
+        inner.inventory().set_name(name.clone(), target);
     }
     inner.save_names().await?;
     Ok((record, lease))
+}
+
+/// Publishes a written image. Until then, a failed sync of another image can discard its layers.
+pub(crate) fn add_image(
+    inner: &Inner,
+    image: &str,
+    record: &Arc<Record>,
+) -> Result<(), ImageError> {
+    inner.inventory().add_image(Arc::clone(record), inner.now_ms());
+    let missing = || ImageError::NotPresent { image: image.to_owned() };
+    inner.is_intact(record).then_some(()).ok_or_else(missing)
 }
 
 fn check_config(image: &str, config: &Config, layers: usize) -> Result<(), ImageError> {
@@ -396,7 +401,9 @@ pub(crate) async fn write_record(
     };
     let (inner, record) = (Arc::clone(inner), Arc::clone(record));
     blocking(image, move || {
-        if inner.disk.write_parents(&record)? || must_sync {
+        if inner.disk.write_parents(&record)? {
+            writeback.sync().inspect_err(|_| Disk::sweep(vec![inner.disk.parents(&record.id)]))?;
+        } else if must_sync {
             writeback.sync()?;
         }
         inner.disk.write_image(&record, &config)
