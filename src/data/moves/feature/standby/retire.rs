@@ -2,7 +2,7 @@
 
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
-use stead_model::NodeId;
+use stead_model::{NodeId, NodeStatus};
 use stead_state::State;
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
@@ -33,6 +33,11 @@ pub(crate) async fn superseded(cx: &Moves, store: &Store, source: &NodeId) -> No
     for set in Set::all(&state).iter().filter(|it| it.source == *source && !it.is_retired) {
         let mut jobs = set.jobs.iter().filter_map(|key| state.job(key));
         if duty::is_superseded(&state, set) && jobs.all(|job| duty::has_left(&state, set, job)) {
+            let status = state.node(source).map(|node| node.status);
+            if status.is_some_and(|it| it != NodeStatus::Ready && it != NodeStatus::Down) {
+                let text = format!("node {} is not ready", set.source_name);
+                return Err(Error::unavailable(text).into());
+            }
             match unwanted(cx, store, set).await {
                 Err(error) if error.kind == ErrorKind::Unavailable => return Err(error),
                 // The copy is kept after a refusal, and the loop of its set reports the cause.
