@@ -96,5 +96,6 @@ RUSTC_WRAPPER=$PWD/tests/fuzz/rustc.sh CARGO_TARGET_DIR=$dir/build cargo build -
 # Unpacked files are small and short-lived, so tmpfs is many times faster than a disk.
 memory=$(mktemp -d /dev/shm/stead-fuzz-XXXXXX)
 trap 'rm -rf "$memory"' EXIT
+# libFuzzer itself is not optimized, and its entropic schedule would take most of the time of a large target.
 STEAD_FUZZ_TARGET=$target TMPDIR=$memory "$dir/build/debug/fuzz" -max_total_time="$seconds" -timeout=10 -report_slow_units=2 -rss_limit_mb=2048 \
-  -max_len=65536 -dict="$words" -artifact_prefix="$found/" -print_final_stats=1 "$corpus"
+  -entropic=0 -max_len=65536 -dict="$words" -artifact_prefix="$found/" -print_final_stats=1 "$corpus"
