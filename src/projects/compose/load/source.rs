@@ -34,6 +34,8 @@ impl Source {
         text: &str,
         file: &Location,
     ) -> Result<Self, Diagnostic> {
+        // YAML also ends a line at a lone CR. A repair must count lines as the parser does.
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
         if let Some(index) = text.lines().position(has_no_break_separator) {
             let at = Location { line: index + 1, column: 1, ..file.clone() };
             let message = "the line has a no-break space, which YAML reads as text";
@@ -41,7 +43,7 @@ impl Source {
             cx.report(Diagnostic::warning(&at, message).with_hint(hint));
         }
         let mut source = Self {
-            text: text.to_owned(),
+            text: text.clone(),
             file: file.clone(),
             insertions: BTreeMap::new(),
             first_padded: None,
@@ -143,7 +145,7 @@ impl Source {
 
     /// Returns the byte offset of a character. Lines start at 1, and columns at 0.
     fn offset(&self, line: usize, column: usize) -> Option<usize> {
-        let mut lines = self.text.split_inclusive(['\n', '\r']);
+        let mut lines = self.text.split_inclusive('\n');
         let start: usize = lines.by_ref().take(line.checked_sub(1)?).map(str::len).sum();
         Some(start + lines.next()?.char_indices().nth(column)?.0)
     }

@@ -65,6 +65,7 @@ fn invalid_files_fail_with_the_location_and_the_fix() {
             ("command: [a,\nuser: b", "invalid YAML"),
             ("user: !secret a", "unknown YAML tag"),
             ("user: a\n\tinit: true", ":5:1: error: invalid YAML…not tabs"),
+            ("command: \"a\rb\nc\"\nuser: *admin", ":7:11: error: invalid YAML…unknown anchor"),
             ("user: *admin", ":4:11: error: invalid YAML…define the anchor"),
             ("\u{a0}user: a", ":4:1: warning: the line has a no-break space"),
             ("user:\u{a0}a", ":4:1: warning: the line has a no-break space"),
