@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 # For the x86-64 binary of the release profile, which `cargo install` builds.
-BUDGET_MB = 93
+BUDGET_MB = 90
 MB = 1_000_000
 # Smaller crates share one row.
 MIN_ROW_BYTES = 200_000
