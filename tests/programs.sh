@@ -37,7 +37,7 @@ from_pypi() {
 # An optimized build would take longer than all runs of the program.
 from_crates() {
   env -u CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 \
-    cargo install --quiet --locked --debug --root "$prefix" "${package/=/@}"
+    cargo install --quiet --locked --debug --config 'profile.dev.package."*".opt-level=0' --root "$prefix" "${package/=/@}"
 }
 
 # `go install` rejects a module with `exclude` directives. The programs are static, so that they run in any image.
