@@ -510,6 +510,12 @@ fn a_layer_that_differs_from_its_source_does_not_enter_the_store() {
     let scratch = lab.nodes[1].dir().join("data/images/tmp");
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
     let damager = std::thread::spawn(move || {
+        // On a busy host, an ordinary thread can wait for the CPU during a whole transfer.
+        let thread = nix::unistd::gettid().to_string();
+        std::process::Command::new("chrt")
+            .args(["--fifo", "--pid", "1", &thread])
+            .status()
+            .unwrap();
         while stopped.recv_timeout(Duration::from_millis(1)) == Err(RecvTimeoutError::Timeout) {
             for transfer in fs::read_dir(&scratch).unwrap().flatten() {
                 for layer in fs::read_dir(transfer.path()).into_iter().flatten().flatten() {
