@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use rusqlite::{Connection, OpenFlags};
@@ -44,6 +45,8 @@ const SLEEP: &str = "command = \"/bin/sleep\"\n args = [\"WORD\"]";
 
 /// Pause between two queries, which leaves the CPU to the agent.
 const QUERY_PAUSE: Duration = Duration::from_millis(20);
+/// Pause between two polls while the command runs.
+const POLL_PAUSE: Duration = Duration::from_micros(200);
 
 /// Counts the agent's commits through a read-only connection to its database.
 struct CommitCounter {
@@ -82,7 +85,17 @@ pub(crate) fn killed_at(
     is_done: impl Fn(&Agent) -> bool + Sync,
 ) -> bool {
     let mut commits = CommitCounter::new(agent);
-    act(agent);
+    // Commits between two polls count as one, and the agent can be faster than the command's exit.
+    std::thread::scope(|scope| {
+        let (_acting, acted) = mpsc::channel::<()>();
+        let commits = &mut commits;
+        scope.spawn(move || {
+            while acted.recv_timeout(POLL_PAUSE) == Err(RecvTimeoutError::Timeout) {
+                commits.poll();
+            }
+        });
+        act(agent);
+    });
     let (is_over, is_killed) = (AtomicBool::new(false), AtomicBool::new(false));
     let pid = nix::unistd::Pid::from_raw(agent.pid().try_into().unwrap());
     std::thread::scope(|scope| {
