@@ -86,7 +86,7 @@ pub(crate) struct Inventory {
     task_images: BTreeSet<Digest>,
     /// The last name with a digest of each image, even if that name has moved since.
     pub(crate) pulled_as: HashMap<Digest, (String, Target)>,
-    /// How often a sync of the store has failed.
+    /// Number of failed `syncfs` calls.
     pub(crate) failed_syncs: u64,
 }
 
