@@ -33,7 +33,7 @@ pub fn notice(entries: &[TrashEntry]) -> String {
     )
 }
 
-/// Returns whether `text` is a [`notice`], which asks for no action. It may be truncated.
+/// Returns whether `text`, which may be truncated, is an informational [`notice`].
 pub fn is_notice(text: &str) -> bool {
     text.starts_with(NOTICE_START)
 }
