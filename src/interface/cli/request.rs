@@ -175,7 +175,7 @@ fn connect_hint(message: &str, url: &str) -> &'static str {
     } else if message.contains("UnknownIssuer") {
         "pass the CA that signed the agent's certificate with -ca-cert"
     } else if message.contains("invalid HTTP version")
-        || message.contains("connection closed before")
+        || (message.contains("connection closed before") && url.starts_with("http://"))
     {
         "if the agent serves HTTPS, use an https:// address with -address"
     } else if message.contains("403 Forbidden") {
@@ -206,6 +206,13 @@ mod tests {
             assert_eq!(failure.text, "Error scaling job: group not found");
             assert_eq!(failure.hint.as_deref(), Some("a reason"));
         }
+    }
+
+    #[test]
+    fn a_closed_connection_suggests_https_only_for_plain_http() {
+        let urls = ["http://nas:4646/v1/jobs", "https://nas:4646/v1/jobs", "unix:///run/a.sock"];
+        let hints = urls.map(|url| connect_hint("connection closed before message completed", url));
+        assert_eq!(hints.map(|hint| hint.contains("HTTPS")), [true, false, false]);
     }
 
     #[test]
