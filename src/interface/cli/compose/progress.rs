@@ -174,7 +174,7 @@ pub(crate) fn unplaced(groups: &BTreeMap<String, stead_model::AllocMetric>) -> F
 /// Describes a deployment that has ended without success.
 pub(crate) fn not_up(deployment: &Deployment) -> &'static str {
     if deployment.status() == DeploymentStatus::Cancelled {
-        "The services did not come up: another command has changed or stopped the app"
+        "The services did not come up before the app was rolled back, changed or stopped"
     } else {
         "The services did not come up healthy"
     }
