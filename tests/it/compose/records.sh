@@ -95,6 +95,15 @@ stead project start old
 stead job inspect old | jq -e '.Job.TaskGroups[0].Meta.owner == "me"'
 has old db PASSWORD=tiger
 
+# A start says what it waits for.
+inside old db 'echo kept >/data/file'
+stead project stop old
+mv data moved
+stead project start old >started 2>&1 &
+eventually grep 'Waiting for .*data no longer exists' started
+mv moved data
+wait $!
+
 # A plan names the login, the dump and the updates that a new file lacks.
 echo 'services: {web: {image: "bb:1", init: true, command: httpd -f, expose: [80]}}' >plain.yaml
 printf 'x-stead-login: true\nx-stead-app: {name: Wiki, dump: {web: date}}\n' | cat - plain.yaml >app.yaml

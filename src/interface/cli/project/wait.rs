@@ -138,6 +138,7 @@ fn print_state(printed: &mut BTreeSet<String>, it: &Container) {
     let text = match (it.state, it.health) {
         _ if it.failed => &format!("Error {}", it.message),
         (State::Restarting, _) => &format!("Restarting {}", it.message),
+        (State::Created | State::Waking, _) if it.message.starts_with("Waiting for") => &it.message,
         (State::Created | State::Waking, _) => "Starting",
         (State::Running, Some(Health::Healthy)) => "Healthy",
         (State::Running, Some(Health::Unhealthy)) => "Unhealthy",
