@@ -13,6 +13,8 @@ use super::apps::{App, PAYLOAD};
 use crate::STEAD;
 
 const JOINS: &str = "server {\nenabled = true\nretry_join = [\"10.88.0.1\"]\n}\n";
+/// The reply of 0.1.0 to a write that it accepted just before it gave up the leadership.
+const OLD_LEADER_REFUSAL: &str = "this server does not lead;";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Requests that are sent until the load is stopped.
@@ -117,8 +119,11 @@ fn a_cluster_upgrades_and_turns_the_mesh_on_without_a_failed_request() {
         scope.spawn(|| {
             let request =
                 "PUT /v1/var/a HTTP/1.0\r\nContent-Length: 19\r\n\r\n{\"Items\":{\"k\":\"v\"}}";
-            load.run("API", || {
-                api_host.lock().unwrap().run(|| http("127.0.0.1:4646", request, "Items"))
+            let write =
+                || api_host.lock().unwrap().run(|| http("127.0.0.1:4646", request, "Items"));
+            load.run("API", || match write() {
+                Err(response) if response.contains(OLD_LEADER_REFUSAL) => write(),
+                result => result,
             });
         });
         for node in [2, 0, 1] {
