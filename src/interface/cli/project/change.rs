@@ -156,7 +156,7 @@ async fn finish(
     let state = match (waiting.detach, stops) {
         (true, true) => "stopping",
         (true, false) => "starting",
-        (false, true) => wait::stopped(record).await.map(|()| "stopped")?,
+        (false, true) => wait::stopped(record, applied).await.map(|()| "stopped")?,
         (false, false) => Box::pin(await_up(record, applied, started)).await.map(|()| "up")?,
     };
     drop(diversion);

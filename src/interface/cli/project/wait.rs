@@ -21,10 +21,14 @@ use crate::output;
 
 const PLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) async fn stopped(record: Record<'_>) -> Result<(), Failure> {
+pub(super) async fn stopped(record: Record<'_>, applied: &Applied) -> Result<(), Failure> {
     until(record, |it| match it.state {
+        State::Exited | State::Removed => Ok(true),
+        _ if it.job_version > applied.job_version && !it.is_leaving => {
+            Err("was started again by another command".to_owned())
+        }
         State::Lost => Err("may still run, because its node is unreachable".to_owned()),
-        state => Ok(matches!(state, State::Created | State::Exited | State::Removed)),
+        state => Ok(state == State::Created),
     })
     .await
 }
@@ -135,10 +139,11 @@ fn print(printed: &mut BTreeSet<String>, container: &Container, text: &str) {
 }
 
 fn print_state(printed: &mut BTreeSet<String>, it: &Container) {
+    let is_blocked = ["Waiting for", "Missing"].iter().any(|start| it.message.starts_with(start));
     let text = match (it.state, it.health) {
         _ if it.failed => &format!("Error {}", it.message),
         (State::Restarting, _) => &format!("Restarting {}", it.message),
-        (State::Created | State::Waking, _) if it.message.starts_with("Waiting for") => &it.message,
+        (State::Created | State::Waking, _) if is_blocked => &it.message,
         (State::Created | State::Waking, _) => "Starting",
         (State::Running, Some(Health::Healthy)) => "Healthy",
         (State::Running, Some(Health::Unhealthy)) => "Unhealthy",
