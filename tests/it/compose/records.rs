@@ -21,6 +21,13 @@ fn commands_keep_the_record_and_the_job_in_step() {
 }
 
 #[test]
+fn a_start_during_a_stop_leaves_no_command_or_container_waiting() {
+    if stead_testkit::require_root() {
+        super::logs::assert_script_succeeds("overlaps.sh");
+    }
+}
+
+#[test]
 fn the_record_follows_restores_snapshots_and_reverts() {
     if stead_testkit::require_root() {
         super::logs::assert_script_succeeds("records-recovery.sh");

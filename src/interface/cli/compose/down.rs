@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stead_api_client::v1;
-use stead_compose::Project;
 use stead_compose::convert::{Options, anonymous_volumes};
-use stead_compose::deploy;
 use stead_compose::record::View;
+use stead_compose::{Project, calls, deploy};
 use stead_model::container::{Container, HOOKS_META, State};
 use stead_model::host_volume::HostVolumeStub;
 use stead_model::named_volume::named_mounts;
@@ -121,7 +120,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         return Ok(0);
     }
     if args.services.is_empty() {
-        remove_record(record, view.as_ref()).await?;
+        remove_record(&args, remover, view.as_ref()).await?;
     }
     let project = project.filter(|_| !files.is_named_only());
     for image in images(&args, &job.id, stored.as_ref(), project.as_ref()) {
@@ -144,9 +143,22 @@ fn note_unknown_volumes() {
 }
 
 /// Deletes the job's variables, and the stored project unless it is the only copy of its files.
-async fn remove_record(record: Record<'_>, view: Option<&View>) -> Result<(), Failure> {
-    let Record { client, job } = record;
+async fn remove_record(
+    args: &Args,
+    remover: Remover<'_>,
+    view: Option<&View>,
+) -> Result<(), Failure> {
+    let Remover { client, job, .. } = remover;
+    let record = Record { client, job };
     deploy::remove_variables(client, &job.namespace, &job.id).await.map_err(failure)?;
+    // A concurrent `up` may have registered a job that needs those variables. This stop waits for
+    // the project's lock, and so comes after it.
+    if record.find().await?.is_some() {
+        client.call(job.at(calls::stop_project), "Error stopping the project").await?;
+        if let Some(stored) = stack::read_job(client, job).await? {
+            Box::pin(remove_services(args, remover, &stored)).await?;
+        }
+    }
     match view.map(is_only_copy) {
         Some(true) => output::line(format!(
             "Kept the project's files, values and domains, which have no other copy; `stead \
