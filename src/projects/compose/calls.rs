@@ -29,6 +29,7 @@ routes! {
     project(name) = GET "project/*" -> View;
     edit_project(name) = PUT "project/*" -> Applied;
     delete_project(name) = DELETE "project/*" -> Applied;
+    down_project(name) = PUT "project/*/down" -> Applied;
     plan_project(name) = PUT "project/*/plan" -> Preview;
     restart_project(name) = PUT "project/*/restart" -> Applied;
     start_project(name) = PUT "project/*/start" -> Applied;

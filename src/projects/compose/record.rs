@@ -10,6 +10,7 @@
 //! | `PUT project/NAME/plan` | [`Edit`] | [`Preview`] |
 //! | `PUT project/NAME` | [`Edit`] | [`Applied`] |
 //! | `PUT project/NAME/stop`, `…/start`, `…/restart` | | [`Applied`] |
+//! | `PUT project/NAME/down[?delete_version=N]` | | [`Applied`] |
 //! | `DELETE project/NAME?volumes=keep\|trash` | | [`Applied`] |
 //!
 //! Pure: no I/O, clock or randomness.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use stead_api_client::v1;
+use stead_compose::deploy;
 use stead_compose::record::{Applied, Problem};
 use stead_feature::{api_error, fail, now};
 use stead_http::node_api::NodeApiResult;
@@ -19,9 +20,11 @@ use stead_server::DeregisterJob;
 use stead_state::{RowTable, State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
+use crate::install::applied;
+use crate::problem::Rejection;
 use crate::session::Session;
 use crate::store::Deletion;
-use crate::{Record, problem, variables, volumes};
+use crate::{Record, plan, problem, variables, volumes};
 
 const EXIT_TIMEOUT: Duration = Duration::from_mins(3);
 /// Time for which a deleted project's versions outlast its volumes, which may be in the trash.
@@ -30,13 +33,59 @@ const RETENTION_SECONDS: i64 = 90 * 24 * 3600;
 /// `DELETE project/NAME`.
 pub(crate) async fn delete(session: &Session, trashes_volumes: bool) -> NodeApiResult<Applied> {
     let (_guard, mut record) = session.open().await?;
+    keep_direct_edits(session, &mut record).await?;
+    Box::pin(remove(session, record, trashes_volumes)).await
+}
+
+/// `PUT project/NAME/down`: removes the jobs and their variables under one lock, so that a concurrent
+/// change loses either both or neither.
+///
+/// Deletes the project only if it is still at the version `copied`, of which the caller has a copy.
+/// Returns the version that stays, or 0.
+pub(crate) async fn down(session: &Session, copied: Option<u64>) -> NodeApiResult<Applied> {
+    let (_guard, mut record) = session.open().await?;
+    let keeps_variables = has_unmatched_edits(&record)?;
+    if record.current().is_some() && !keeps_variables {
+        keep_direct_edits(session, &mut record).await?;
+        if copied == Some(plan::current_number(&record)) {
+            return Box::pin(remove(session, record, false)).await;
+        }
+    }
+    for key in jobs(&record) {
+        purge(session, &key).await?;
+    }
+    if !keeps_variables {
+        let (api, key) = (session.api(), &session.key);
+        deploy::remove_variables(&api, &key.namespace, &key.id).await.map_err(Rejection::from)?;
+    }
+    Ok(applied(&record, ""))
+}
+
+/// Whether a variable has a direct edit that no value of the project can hold.
+fn has_unmatched_edits(record: &Record) -> NodeApiResult<bool> {
+    let Some(entry) = record.current() else { return Ok(false) };
+    let (recorded, stored) = (record.load(&entry.variables)?, variables::read(record)?);
+    Ok(!variables::absorb(&mut record.definition(entry)?, &recorded, &stored).is_empty())
+}
+
+/// Adds a version if a value was edited in a variable.
+async fn keep_direct_edits(session: &Session, record: &mut Record) -> NodeApiResult<()> {
     let entry = record.require_current()?;
-    let (old, stored) = (record.definition(entry)?, variables::read(&record)?);
+    let (old, stored) = (record.definition(entry)?, variables::read(record)?);
     let mut definition = old.clone();
     variables::absorb(&mut definition, &record.load(&entry.variables)?, &stored);
     if definition != old {
         record.append(&definition, session.caller.name(), "Keep directly edited values").await?;
     }
+    Ok(())
+}
+
+async fn remove(
+    session: &Session,
+    mut record: Record,
+    trashes_volumes: bool,
+) -> NodeApiResult<Applied> {
+    let stored = variables::read(&record)?;
     let (own, has_host_data) = (volumes::of_project(&record)?, has_host_data(&record));
     for key in jobs(&record) {
         purge(session, &key).await?;

@@ -20,22 +20,62 @@ services:
     deploy: {update_config: {monitor: 100ms}}
 END
 echo TITLE=one >.env
-compose up
-# The edit makes `down` keep the project.
-stead project env demo TITLE=edited
 
 # A one-off container holds `down` after it has purged the job, and before it deletes the variables.
-touch gate/hold-one-off
-compose run -d web sh /gate/run one-off
-eventually test -e gate/ready-one-off
-compose down &
-down=$!
-eventually test -e gate/stopping-one-off
+begin_down() {
+  rm -f gate/*-one-off
+  touch gate/hold-one-off
+  compose run -d web sh /gate/run one-off
+  eventually test -e gate/ready-one-off
+  compose down &
+  down=$!
+  eventually test -e gate/stopping-one-off
+}
+
+is_empty() { [ "$(stead operator api "/v1/$1")" = '[]' ]; }
+
+# The route refuses this name, so the CLI takes the path for older agents.
+stead compose -p My.App down
+
+# A value that was edited in the variable has no other copy.
+compose up
+path=$(stead var list -out terse nomad/jobs/demo)
+stead var get -out json "$path" | sed 's/"one"/"direct"/' >edited.json
+stead var put -force -out none @edited.json
+compose down | grep 'Kept the project'
+is_empty vars
+stead project start demo
+compose exec -T web env | grep -x TITLE=direct
+
+# An item that is none of the project's values stays in the variable.
+stead var get -out json "$path" | sed 's/"direct"/"direct", "EXTRA": "added"/' >edited.json
+stead var put -force -out none @edited.json
+compose down | grep 'Kept the project'
+is_empty jobs
+stead var get -item EXTRA "$path" | grep -x added
+stead project delete -yes demo
+
+# The project stays if it has changed since the caller has read it.
+compose up
+stead operator api -X PUT '/v1/project/demo/down?delete_version=1' </dev/null
+is_empty jobs
+stead project start demo
+
+# So does an edit during `down`.
+begin_down
+stead project env -detach demo TITLE=edited
+rm gate/hold-one-off
+wait $down
+stead project start demo
+compose exec -T web env | grep -x TITLE=edited
+
+begin_down
 compose up &
 eventually prints '"ID":"demo"' stead operator api /v1/jobs
 rm gate/hold-one-off
 wait $down
-[ "$(stead operator api /v1/jobs)" = '[]' ]
+is_empty jobs
+is_empty vars
 wait
 rm gate/ready-service
 stead project start demo

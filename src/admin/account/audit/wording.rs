@@ -83,6 +83,7 @@ pub(super) const WRITES: &[(&str, &str)] = &[
     ("project/*/stop", "Stop app {name}"),
     ("project/*/start", "Start app {name}"),
     ("project/*/restart", "Restart app {name}"),
+    ("project/*/down", "Take down app {name}"),
     ("app/install", "Install {.App} as app {.Name}"),
     ("apps/index/*", "Save catalog index {name}"),
     ("apps/index/*/refresh", "Refresh catalog index {name}"),

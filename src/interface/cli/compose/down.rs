@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stead_api_client::v1;
 use stead_compose::convert::{Options, anonymous_volumes};
-use stead_compose::record::View;
-use stead_compose::{Project, calls, deploy};
+use stead_compose::{Project, deploy};
 use stead_model::container::{Container, HOOKS_META, State};
 use stead_model::host_volume::HostVolumeStub;
 use stead_model::named_volume::named_mounts;
@@ -120,7 +119,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         return Ok(0);
     }
     if args.services.is_empty() {
-        remove_record(&args, remover, view.as_ref()).await?;
+        remove_record(record).await?;
     }
     let project = project.filter(|_| !files.is_named_only());
     for image in images(&args, &job.id, stored.as_ref(), project.as_ref()) {
@@ -143,30 +142,28 @@ fn note_unknown_volumes() {
 }
 
 /// Deletes the job's variables, and the stored project unless it is the only copy of its files.
-async fn remove_record(
-    args: &Args,
-    remover: Remover<'_>,
-    view: Option<&View>,
-) -> Result<(), Failure> {
-    let Remover { client, job, .. } = remover;
-    let record = Record { client, job };
-    deploy::remove_variables(client, &job.namespace, &job.id).await.map_err(failure)?;
-    // A concurrent `up` may have registered a job that needs those variables. This stop waits for
-    // the project's lock, and so comes after it.
-    if record.find().await?.is_some() {
-        client.call(job.at(calls::stop_project), "Error stopping the project").await?;
-        if let Some(stored) = stack::read_job(client, job).await? {
-            Box::pin(remove_services(args, remover, &stored)).await?;
+async fn remove_record(record: Record<'_>) -> Result<(), Failure> {
+    let (Record { client, job }, view) = (record, record.find().await?);
+    let copied = view.as_ref().filter(|it| !is_only_copy(it)).map(|it| it.summary.version.number);
+    let is_kept = match record.down(copied).await {
+        Ok(applied) => applied.version != 0,
+        // An agent before version 0.4.0 lacks the route, and answers 403 to most tokens. 400 is for a
+        // job whose name no project can have.
+        Err(error) if matches!(error.status, Some(400 | 403..=405)) => {
+            deploy::remove_variables(client, &job.namespace, &job.id).await.map_err(failure)?;
+            if copied.is_some() {
+                record.delete("keep").await?;
+            }
+            view.is_some() && copied.is_none()
         }
-    }
-    match view.map(is_only_copy) {
-        Some(true) => output::line(format!(
+        Err(error) => return Err(error.into()),
+    };
+    if is_kept {
+        output::line(format!(
             "Kept the project's files, values and domains, which have no other copy; `stead \
              project start {0}` runs it again, and `stead project delete {0}` deletes it",
             job.id
-        )),
-        Some(false) => drop(record.delete("keep").await?),
-        None => {}
+        ));
     }
     Ok(())
 }

@@ -54,6 +54,13 @@ impl Record<'_> {
         self.job.at(calls::edit_project).body(edit).send(&Adapter(self.client)).await
     }
 
+    /// Removes the jobs and their variables, and the project if it is at the version `copied`.
+    pub(crate) async fn down(self, copied: Option<u64>) -> Result<Applied, ApiError> {
+        let version = copied.map(|it| it.to_string()).unwrap_or_default();
+        let call = self.job.at(calls::down_project).given(&[("delete_version", &version)]);
+        call.send(&Adapter(self.client)).await
+    }
+
     /// `volumes` is `keep` or `trash`.
     pub(crate) async fn delete(self, volumes: &str) -> Result<Applied, ApiError> {
         let call = self.job.at(calls::delete_project).with("volumes", volumes);

@@ -30,6 +30,8 @@ pub(crate) const ALL: &[Route<Projects>] = routes! { |cx: Projects, r|
         => change(cx, r, Change::Start).await;
     Put "project/*/restart", Namespace(&[AllocLifecycle]), Leader
         => change(cx, r, Change::Restart).await;
+    Put "project/*/down", Namespace(&[SubmitJob, PurgeJob]), Leader
+        => change(cx, r, Change::Down { copied: copied_version(&r)? }).await;
     Get "project/*", Namespace(&[ReadJob]), State
         => respond(&read::view(&Session::new(cx, &r)?, &r)?);
     Delete "project/*", Namespace(&[SubmitJob, PurgeJob]), Leader
@@ -40,6 +42,7 @@ enum Change {
     Stop,
     Start,
     Restart,
+    Down { copied: Option<u64> },
     Delete { trashes_volumes: bool },
 }
 
@@ -49,11 +52,18 @@ impl Change {
             Self::Stop => Box::pin(control::stop(session)).await,
             Self::Start => Box::pin(control::start(session)).await,
             Self::Restart => Box::pin(control::restart(session)).await,
+            Self::Down { copied } => Box::pin(delete::down(session, copied)).await,
             Self::Delete { trashes_volumes } => {
                 Box::pin(delete::delete(session, trashes_volumes)).await
             }
         }
     }
+}
+
+fn copied_version(request: &FeatureRequest<'_>) -> NodeApiResult<Option<u64>> {
+    let text = Some(request.param("delete_version")).filter(|it| !it.is_empty());
+    let invalid = |_| fail(ErrorKind::Invalid, "invalid `delete_version`: expected a number");
+    text.map(str::parse).transpose().map_err(invalid)
 }
 
 fn trashes_volumes(request: &FeatureRequest<'_>) -> NodeApiResult<bool> {
