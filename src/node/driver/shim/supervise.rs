@@ -156,7 +156,6 @@ fn finish(
     buffer: &mut [u8],
     mut tails: Vec<Vec<u8>>,
 ) -> io::Result<()> {
-    let finished_at = unix_nanos();
     // Kill remaining processes first, so that nothing writes after the drain.
     let killed = supervised.cgroup.kill();
     let _ = reap(0);
@@ -165,6 +164,8 @@ fn finish(
         pump.drain(buffer);
         tails.push(std::mem::take(&mut pump.tail));
     }
+    // Readers assign a line to a run by its time, so the run ends after its last line.
+    let finished_at = unix_nanos();
     let oom_kills = supervised.cgroup.oom_kills();
     let notes = ExitNotes { oom_kills, hint: failure_hint(&supervised, exit_status, &tails) };
     if notes != ExitNotes::default() {
