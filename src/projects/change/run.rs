@@ -221,6 +221,10 @@ impl Run<'_> {
         for (part, scope) in self.proposal.parts.iter_mut().zip(&mut self.journal.scopes) {
             let (key, progress) = (scope.key(), &mut self.journal.progress);
             let _guard = self.cx.projects.lock(&key).await;
+            // A `down` has also deleted the variables that this change does not write.
+            if part.index > 0 && store.0.state().job(&key).is_none() {
+                return Ok(self.journal.conclude(Status::Superseded, NOT_VERIFIED));
+            }
             // It names the version that creates containers without starting them.
             if let Some(version) =
                 part.after.job.meta.get_mut(CREATE_META).filter(|_| progress.origin == Origin::Up)

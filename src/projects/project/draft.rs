@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_api_client::v1;
-use stead_compose::convert::variable_prefix;
+use stead_compose::convert::{values_digest, variable_prefix};
 use stead_compose::deploy::Derived;
 use stead_compose::record::{Applied, Definition, Edit, Preview, Source};
 use stead_feature::fail;
@@ -22,7 +22,7 @@ pub use crate::install::{install, installed};
 use crate::plan::{self, Prepared, Return};
 pub use crate::problem::{Rejection, plain};
 pub use crate::session::{Session, namespace};
-use crate::{Record, edit, problem};
+use crate::{Record, edit, problem, variables};
 
 /// A version that has passed the checks of its author's permissions.
 #[derive(Debug, Default)]
@@ -71,8 +71,8 @@ impl Session {
         let Prepared { definition, plan, preview, notes } =
             plan::prepare(self, record, edit, undo).await?;
         let restarts = plan.restarts();
-        let mut draft =
-            Draft { preview, restarts, notes, ..self.admit_derived(&plan.derived()).await? };
+        let admitted = self.admit_derived(record, &plan.derived()).await?;
+        let mut draft = Draft { preview, restarts, notes, ..admitted };
         // The empty entry has kept admission from pinning an image. The next plan would remove it,
         // and restart the service for that.
         let tasks = draft.version.job.task_groups.iter_mut().flat_map(|it| &mut it.tasks);
@@ -95,7 +95,7 @@ impl Session {
         edit: &Edit,
         derived: &Derived,
     ) -> NodeApiResult<Draft> {
-        let mut draft = self.admit_derived(derived).await?;
+        let mut draft = self.admit_derived(record, derived).await?;
         // The caller has them from its own plan.
         draft.preview.warnings.clear();
         if !crate::adopt::can_have_record(&draft.version.job) {
@@ -171,7 +171,7 @@ impl Session {
         Ok(Draft { version, preview, index, ..Draft::default() })
     }
 
-    async fn admit_derived(&self, derived: &Derived) -> NodeApiResult<Draft> {
+    async fn admit_derived(&self, record: &Record, derived: &Derived) -> NodeApiResult<Draft> {
         let mut draft = self.admit(&derived.registration).await?;
         for (path, (index, items)) in &derived.variables {
             let failed = |cause: &str| format!("failed to write the variable {path}: {cause}");
@@ -199,6 +199,26 @@ impl Session {
             }
             draft.version.variables.insert(path.clone(), items.clone());
         }
+        if draft.index == 0 {
+            add_unchanged_variables(record, &mut draft.version)?;
+        }
         Ok(draft)
     }
+}
+
+/// Makes a new job independent of the variables that a purged one has left. A concurrent `down`
+/// deletes those, and no index of a job shows that.
+fn add_unchanged_variables(record: &Record, version: &mut Version) -> NodeApiResult<()> {
+    let mut needed = variables::expected(&version.job);
+    for (path, items) in variables::read_all(record)? {
+        if needed.contains_key(&values_digest(&items)) {
+            version.variables.entry(path).or_insert(Some(items));
+        }
+    }
+    for items in version.variables.values().flatten() {
+        needed.remove(&values_digest(items));
+    }
+    let Some(service) = needed.values().next() else { return Ok(()) };
+    let text = format!("another command changed or deleted the values of `{service}`");
+    Err(Error::conflict(text).hint("try again").into())
 }

@@ -43,7 +43,8 @@ pub async fn install(
     let mut entry = None;
     if let Some(definition) = &version.definition {
         record.head.holds_risks |= record.head.entries.is_empty();
-        let staged = record.stage(definition, &written, &version.author, &version.note).await?;
+        let baseline = variables::baseline(record, &version.job, &written)?;
+        let staged = record.stage(definition, &baseline, &version.author, &version.note).await?;
         let images = Some(record.write_images(&version.images).await?);
         entry = Some(Entry { images, step: step.to_owned(), ..staged });
     }

@@ -68,6 +68,17 @@ pub(crate) fn unmet(job: &Job, stored: &Managed) -> BTreeMap<String, String> {
     digests
 }
 
+/// Returns the `stored` variables without the direct edits that `job` lacks, as after the `up` of
+/// another service. [`absorb`] would no longer find an edit that a version has recorded.
+pub(crate) fn baseline(record: &Record, job: &Job, stored: &Managed) -> NodeApiResult<Managed> {
+    let (unmet, mut found) = (unmet(job, stored), stored.clone());
+    if let Some(entry) = record.current().filter(|_| !unmet.is_empty()) {
+        let recorded = record.load::<Managed>(&entry.variables)?.into_iter();
+        found.extend(recorded.filter(|(_, items)| unmet.contains_key(&values_digest(items))));
+    }
+    Ok(found)
+}
+
 /// Finds the variables with these `digests` in the history. Fails if one is missing, or if writing
 /// it would destroy values that the history lacks.
 pub(crate) fn recover(

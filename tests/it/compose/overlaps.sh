@@ -18,6 +18,7 @@ services:
     volumes: [./gate:/gate]
     stop_grace_period: 1m
     deploy: {update_config: {monitor: 100ms}}
+  other: {image: "bb:1", command: "true", profiles: [other]}
 END
 echo TITLE=one >.env
 
@@ -37,11 +38,12 @@ is_empty() { [ "$(stead operator api "/v1/$1")" = '[]' ]; }
 # The route refuses this name, so the CLI takes the path for older agents.
 stead compose -p My.App down
 
-# A value that was edited in the variable has no other copy.
+# A value that was edited in the variable has no other copy, even after an `up` of another service.
 compose up
 path=$(stead var list -out terse nomad/jobs/demo)
 stead var get -out json "$path" | sed 's/"one"/"direct"/' >edited.json
 stead var put -force -out none @edited.json
+compose up other
 compose down | grep 'Kept the project'
 is_empty vars
 stead project start demo
@@ -80,6 +82,23 @@ wait
 rm gate/ready-service
 stead project start demo
 compose exec -T web env | grep -x TITLE=edited
+
+# An `up` is refused if `down` has deleted the variables of its plan. A prompt holds it meanwhile.
+mkdir late
+(
+  cd late
+  echo "services: {web: {image: 'bb:1', init: true, command: sleep 1000, environment: {PASSWORD: \$WORD}}}" >compose.yaml
+  echo WORD=secret >.env
+  stead project apply -yes -detach -env-file .env late compose.yaml
+  stead job stop -purge -detach late
+  {
+    eventually grep -q 'this directory instead' said
+    stead compose -p late down >&2
+    echo y
+  } | script -qfc 'stead compose -p late up' said
+  grep 'changed or deleted the values' said
+  stead compose -p late up -take-over
+)
 
 # A stop that has been overtaken fails.
 eventually test -e gate/ready-service
