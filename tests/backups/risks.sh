@@ -43,7 +43,11 @@ curl -s "$STEAD_ADDR/v1/project/wiki/versions" | jq -e '.[0].Note | startswith("
 
 # The caller disconnects while the leader opens the repository.
 last=$(operation .ID)
-curl -s -m 0.1 -X PUT -d '{"Volume": "wiki_data"}' "$STEAD_ADDR/v1/backup/restore" || true
+has_worker() { pgrep -f __backup >/dev/null; }
+while has_worker; do sleep 0.1; done
+curl -s -X PUT -d '{"Volume": "wiki_data"}' "$STEAD_ADDR/v1/backup/restore" &
+until has_worker || ! kill -0 $!; do :; done
+kill $! || true
 eventually operation ".ID != \"$last\" and (.Summary | startswith(\"Restored from backup\"))"
 
 exits 0 stead operator snapshot restore first.snap

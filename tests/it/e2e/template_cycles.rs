@@ -58,7 +58,8 @@ impl Member {
 
     /// Fails the check of `other` until this task has seen it, and asserts that it has not restarted.
     fn outlasts_failure_of(&self, agent: &Agent, other: &Self, [healthy, failed]: [&str; 2]) {
-        // A service that has never been healthy stays listed.
+        // A service that has never been healthy stays listed. A result may predate a restart.
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
         let alloc = other.0.iter().nth_back(2).unwrap().display();
         eventually("the checks pass", || {
             let checks = agent.try_api(&format!("/v1/client/allocation/{alloc}/checks"))?;
@@ -66,6 +67,7 @@ impl Member {
             checks
                 .as_object()?
                 .values()
+                .filter(|it| it["Timestamp"].as_u64() > Some(now))
                 .any(|it| it["Service"] == task && it["Status"] == "success")
                 .then_some(())
         });

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::apps::app_of;
+use super::apps::{App, app_of};
 use super::departures::Departure;
 use super::host::{Disk, DiskFault};
 use super::model::Trace;
@@ -22,6 +22,7 @@ pub(super) struct Alerts {
     known: BTreeSet<String>,
     /// The number of steps since the last fault.
     calm_steps: usize,
+    put_back: Vec<App>,
 }
 
 /// Steps without a fault after which the earlier ones explain nothing.
@@ -30,6 +31,16 @@ const OUTAGE: [&str; 5] =
     ["crash-loop", "deployment-failed", "placement-failed", "update-failed", "update-rolled-back"];
 
 impl Alerts {
+    fn explains(&self, world: &World, alert: &Value) -> bool {
+        // Data that was put back on a former node occupies the place of the standby copy.
+        let is_occupied = |app: &App| {
+            let status = || world.cli(0, &format!("job standby {app}")).unwrap_or_else(|it| it);
+            text(&alert["Subject"]).starts_with(&format!("standby copy of job {app} "))
+                && status().contains("is not empty")
+        };
+        self.explained.contains(&text(&alert["Event"])) || self.put_back.iter().any(is_occupied)
+    }
+
     pub(super) fn check(
         &mut self,
         world: &World,
@@ -39,6 +50,9 @@ impl Alerts {
     ) {
         let before = self.explained.len();
         for (action, outcome) in &trace.outcomes {
+            if let (Action::PutBack(app), Ok(_)) = (action, outcome) {
+                self.put_back.push(app);
+            }
             self.explained.extend(match action {
                 Action::GoodUpdate(_) if outcome.is_ok() => {
                     vec!["update-applied", "update-available"]
@@ -83,10 +97,7 @@ impl Alerts {
             let is_new = self
                 .known
                 .insert(["Title", "Since", "Count"].map(|key| alert[key].to_string()).concat());
-            assert!(
-                !is_new || self.explained.contains(&text(&alert["Event"])),
-                "an alert has no cause: {alert}"
-            );
+            assert!(!is_new || self.explains(world, alert), "an alert has no cause: {alert}");
         }
         let is_calm = self.explained.len() == before && !world.has_fault();
         self.calm_steps = if is_calm { self.calm_steps + 1 } else { 0 };

@@ -102,7 +102,13 @@ impl Run<'_> {
             eprintln!("{label}: {action:?} in {:.1?}: {result}", start.elapsed());
         }
         let slept = self.sleeping.clone();
-        let modes = until(|| self.settled(start));
+        let is_rebuilt = matches!(outcomes[..], [(Action::Rebuild, Ok(_))]);
+        let modes = until(|| {
+            let modes = self.settled(start)?;
+            // Until a rebuilt node reports, its containers have the state from the backup.
+            let stale = self.sleeping.first().filter(|_| is_rebuilt);
+            stale.map_or(Ok(modes), |it| Err(format!("{it} sleeps after a rebuild")))
+        });
         sleep::check(&outcomes, &slept, &self.sleeping);
         let during = self.writers.take();
         self.writers.write();

@@ -61,6 +61,11 @@ fn each_node_is_drained() {
     each_node_in_turn(|site, host| {
         site.cluster.cli(host, "node drain -self -enable").unwrap();
         await_handover(site, host);
+        // The failover locks the node until it has also released the old data.
+        until(|| {
+            let operations = site.cluster.get(host, "operations")?;
+            operations.get(0).map_or(Ok(()), |it| Err(it.to_string()))
+        });
         site.cluster.cli(host, "node drain -self -disable").unwrap();
     });
 }
