@@ -55,6 +55,16 @@ impl Part {
         }
     }
 
+    /// Whether the job or the variables on which the plan relies are gone, as after a `down`.
+    pub(crate) fn has_lost_its_base(&self, store: &Store) -> NodeApiResult<bool> {
+        let key = self.after.job.key();
+        if self.index > 0 {
+            return Ok(store.0.state().job(&key).is_none());
+        }
+        Ok(self.after.definition.is_some()
+            && draft::service_without_values(&Record::read(store, &key)?, &self.after)?.is_some())
+    }
+
     /// Pairs a version with the one that it replaces. That of a deleted project counts only if its
     /// files had the same source.
     pub fn new(record: &Record, after: Version, index: Index) -> NodeApiResult<Self> {

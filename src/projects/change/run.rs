@@ -150,6 +150,11 @@ impl Run<'_> {
         if self.journal.begun_at.is_some() {
             return Ok(true);
         }
+        for part in &self.proposal.parts {
+            if part.has_lost_its_base(store)? {
+                return Ok(false);
+            }
+        }
         let state = store.0.state();
         let index = |job: &Job| state.job(&job.key()).map_or(0, |it| it.job_modify_index);
         // An update starts no service that was stopped while it waited for its lease.
@@ -221,8 +226,7 @@ impl Run<'_> {
         for (part, scope) in self.proposal.parts.iter_mut().zip(&mut self.journal.scopes) {
             let (key, progress) = (scope.key(), &mut self.journal.progress);
             let _guard = self.cx.projects.lock(&key).await;
-            // A `down` has also deleted the variables that this change does not write.
-            if part.index > 0 && store.0.state().job(&key).is_none() {
+            if part.has_lost_its_base(store)? {
                 return Ok(self.journal.conclude(Status::Superseded, NOT_VERIFIED));
             }
             // It names the version that creates containers without starting them.

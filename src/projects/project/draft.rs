@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_api_client::v1;
-use stead_compose::convert::{values_digest, variable_prefix};
+use stead_compose::convert::variable_prefix;
 use stead_compose::deploy::Derived;
 use stead_compose::record::{Applied, Definition, Edit, Preview, Source};
 use stead_feature::fail;
@@ -199,26 +199,24 @@ impl Session {
             }
             draft.version.variables.insert(path.clone(), items.clone());
         }
-        if draft.index == 0 {
-            add_unchanged_variables(record, &mut draft.version)?;
+        if let Some(service) = service_without_values(record, &draft.version)? {
+            let text = format!("another command changed or deleted the values of `{service}`");
+            return Err(Error::conflict(text).hint("try again").into());
         }
         Ok(draft)
     }
 }
 
-/// Makes a new job independent of the variables that a purged one has left. A concurrent `down`
-/// deletes those, and no index of a job shows that.
-fn add_unchanged_variables(record: &Record, version: &mut Version) -> NodeApiResult<()> {
-    let mut needed = variables::expected(&version.job);
-    for (path, items) in variables::read_all(record)? {
-        if needed.contains_key(&values_digest(&items)) {
-            version.variables.entry(path).or_insert(Some(items));
-        }
+/// Returns a service of a new job whose values are neither stored nor written by `version`.
+///
+/// A plan may rely on the variables that a purged job has left, which a concurrent `down` deletes.
+pub fn service_without_values(record: &Record, version: &Version) -> NodeApiResult<Option<String>> {
+    if record.job().is_some() || version.job.stop {
+        return Ok(None);
     }
-    for items in version.variables.values().flatten() {
-        needed.remove(&values_digest(items));
+    let mut all = variables::read(record)?;
+    for (path, items) in &version.variables {
+        all.insert(path.clone(), items.clone().unwrap_or_default());
     }
-    let Some(service) = needed.values().next() else { return Ok(()) };
-    let text = format!("another command changed or deleted the values of `{service}`");
-    Err(Error::conflict(text).hint("try again").into())
+    Ok(variables::unmet(&version.job, &all).into_values().next())
 }
