@@ -108,7 +108,6 @@ on server1 bash -e <<'END'
 stead var put photos album=1
 printf 'type = "host"\nname = "registered"\nnode_id = "%s"\nhost_path = "/srv/registered"\n' \
   "$(stead node status -self -t '{{.ID}}')" | stead volume register -
-stead compose network create backend </dev/null
 for name in db app; do stead compose -f /srv/$name/compose.yaml up </dev/null; done
 stead compose -f /srv/site/compose.yaml up -domain web=site.test </dev/null
 stead job run page.hcl

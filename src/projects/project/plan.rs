@@ -96,7 +96,6 @@ async fn derive(
         old.as_ref().and_then(|old| stored::load(name, old).ok()).map(|it| it.project);
     let loaded = stored::load(name, &definition)?;
     let (project, mut choices) = (&loaded.project, stored::choices(&definition));
-    choices.has_record = old.is_some();
     if undo.is_some() {
         choices.orphans = deploy::Orphans::Remove;
     }

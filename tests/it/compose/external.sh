@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# A new project needs its external network, and gets that network's definition.
+# An external network need not be created. If it is, a project gets its definition.
 set -exo pipefail
 refused() {
   if compose "${@:2}" >said 2>&1; then exit 1; fi
@@ -10,7 +10,14 @@ networks: {shared: {external: true, name: lab.net}, unused: {external: true}}
 services:
   dns: {image: "bb:1", command: sleep 999, init: true, networks: {shared: {ipv4_address: 10.20.3.53}}}
 END
-refused 'network create lab.net' up
+compose up >said 2>&1
+grep 'warning: the external network .lab.net. was not created' said
+prints 10.20.3.53/24 compose exec -T dns ip address
+sed s/3.53/3.54/ compose.yaml >second.yaml
+compose -p second -f second.yaml up -dry-run >said 2>&1
+[[ $(<said) != *'was not created'* ]]
+compose down
+
 refused 'invalid network name' network create a/b
 refused 'invalid gateway' network create -subnet 10.20.0.0/16 -gateway 10.21.0.1 lab.net
 compose network create -internal -subnet 10.20.0.0/16 lab.net

@@ -13,7 +13,6 @@ for password in abc hunter2; do
   [[ $(<said) != *'no effect'* ]]
 done
 
-echo "services: {db: {$base}, web: {$base, depends_on: {db: {condition: '\${CONDITION}'}}}}" >compose.yaml
-CONDITION=service_healthy prints 'error: .db. has no health check' plan
-CONDITION=service_started compose up -no-wait
-CONDITION=service_healthy prints 'warning: .db. has no health check' plan
+echo "services: {db: {$base}, web: {$base, depends_on: {db: {condition: service_healthy}}}}" >compose.yaml
+compose up >said 2>&1
+grep 'warning: .db. has no health check' said

@@ -215,7 +215,7 @@ services:
     <<: *base
     command: ["mkdir /w; echo app-${NAME} >/w/index.html; exec httpd -f -h /w -p 80"]
     networks: {default: {}, proxy: {aliases: ["app-${NAME}"]}}
-networks: {proxy: {name: proxy}}
+networks: {proxy: {external: true}}
 "#;
 
 #[test]
@@ -233,7 +233,7 @@ fn names_stay_in_their_project_and_follow_the_healthy_instance() {
             assert_eq!(get(node, "one", &format!("{name}:5432")), "first");
         }
         assert_eq!(get(node, "two", "db:5432"), "second");
-        assert_eq!(get(node, "two", "app-one"), "app-one", "they share the named network");
+        assert_eq!(get(node, "two", "app-one"), "app-one", "they share the external network");
         let lookup = |name: &str| format!("nslookup -type=a {name}.service.stead | grep -c ^Name");
         assert_eq!(node.exec(&other, "t", &lookup("postgres.default")), "0");
         assert_eq!(node.exec(&other, "t", &lookup("db")), "1");

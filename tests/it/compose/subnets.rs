@@ -44,7 +44,7 @@ fn a_submitter_adds_no_route_to_the_host_and_stays_isolated() {
 }
 
 #[test]
-fn an_external_network_must_exist_and_keeps_its_subnet() {
+fn an_external_network_is_optional_and_keeps_its_subnet() {
     crate::scripts::scenario("it/compose/external");
 }
 

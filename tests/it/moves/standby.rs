@@ -254,8 +254,6 @@ fn up(lab: &Nodes, name: &str, top: &str, network: &str, flags: &[&str]) -> Stri
          entrypoint: [/bin/busybox, sleep, '999'], networks: [{network}], volumes: [{volumes}]}}\n\
          volumes: {{data: }}\nnetworks: {{{network}: {{external: true}}}}\n"
     );
-    // It may exist already.
-    lab.server().cli(&["compose", "network", "create", network]);
     let file = lab.server().job(&format!("{name}.yaml"), &text);
     let output = lab.server().cli(&[&["compose", "up", "-d", "-f", &file], flags].concat());
     let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();

@@ -194,7 +194,7 @@ pub(super) async fn submit<'a>(
     let remover = Remover { client: &client, job: &job, files, timeout: launch.stop_timeout };
     let (before, mut choices) =
         (remover.containers().await?, choices(launch, &inputs.files, project)?);
-    (choices.caller_reruns, choices.has_record) = (reruns, inputs.last.is_some());
+    choices.caller_reruns = reruns;
     let mut plan = make_plan(&client, &loaded, &request, &choices).await?;
     if choices.orphans == Orphans::Auto && !files.is_dry_run() && keeps_orphans(&plan, &before)? {
         choices.orphans = Orphans::Keep;

@@ -39,12 +39,9 @@ pub struct Choices {
     pub caller_reruns: bool,
     /// Treats the variables of `compose convert`, which have no salt, as the project's own.
     pub adopts_variables: bool,
-    /// Accepts a missing external network, which the caller creates before it applies a plan.
+    /// Omits the warning about a missing external network, which the caller creates later.
     #[doc(hidden)]
     pub assumes_networks: bool,
-    /// Exempts a stopped project, which has no job, from the checks for new projects.
-    #[doc(hidden)]
-    pub has_record: bool,
     /// Numbers of replicas that override the files, by service.
     pub scale: BTreeMap<String, u32>,
     /// The treatment of services that are not in the files.

@@ -26,8 +26,6 @@ use crate::{Diagnostic, Project};
 struct Facts {
     needs_port: bool,
     needs_healthcheck: bool,
-    /// Whether a missing check is an error, as in Compose. Earlier releases ran such projects.
-    is_strict: bool,
     /// Whether another service has it in `volumes_from`.
     is_shared: bool,
     /// Whether the volume for the `VOLUME` paths of its image exists.
@@ -47,13 +45,6 @@ struct Deployed {
     port: Option<u16>,
 }
 
-/// The circumstances in which a project is submitted.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Submission {
-    pub(super) can_build: bool,
-    pub(super) is_new: bool,
-}
-
 /// Returns the completed project, and diagnostics. If an image cannot be inspected, its service
 /// keeps the choices of the `stored` job.
 pub(super) async fn complete(
@@ -62,13 +53,12 @@ pub(super) async fn complete(
     stored: Option<&Job>,
     options: &Options,
     cluster: &Cluster,
-    Submission { can_build, is_new }: Submission,
+    can_build: bool,
 ) -> (Project, Vec<Diagnostic>) {
     let (mut completed, mut warnings) = (project.clone(), Vec::new());
     let mut images: BTreeMap<(String, String), Option<Image>> = BTreeMap::new();
     for service in &mut completed.services {
-        let mut facts = Facts::of(project, service, stored, options, cluster);
-        facts.is_strict &= is_new;
+        let facts = Facts::of(project, service, stored, options, cluster);
         // Only a caller with the project's directory can build.
         let must_exist = service.is_only_built() && !can_build;
         if !facts.needs_image(service) && !must_exist {
@@ -120,9 +110,9 @@ impl Facts {
         cluster: &Cluster,
     ) -> Self {
         let (name, all) = (&service.name, || project.services.iter());
-        let mut awaited = all()
+        let is_awaited = all()
             .flat_map(|other| &other.depends_on)
-            .filter(|it| it.service == *name && it.condition == Condition::Healthy);
+            .any(|it| it.service == *name && it.condition == Condition::Healthy);
         let test = service.healthcheck.as_ref().map(|check| &check.test);
         let volume = image_volume::name_in_project(&project.name, name, 0);
         let is_shared = all().flat_map(|other| &other.volumes_from).any(|(from, _)| from == name);
@@ -131,8 +121,7 @@ impl Facts {
         Self {
             needs_port: needs_image_port(service, options),
             needs_healthcheck: !matches!(test, Some(HealthTest::Command(_) | HealthTest::Shell(_)))
-                && awaited.clone().next().is_some(),
-            is_strict: awaited.any(|it| it.required),
+                && is_awaited,
             is_shared,
             has_image_volume,
             lent_volume: is_lent.then_some(volume),
@@ -165,14 +154,9 @@ impl Facts {
         let is_off = service.healthcheck.as_ref().is_some_and(|it| it.test == HealthTest::Disabled);
         if self.needs_healthcheck && (is_off || image.is_some_and(|it| !it.has_healthcheck)) {
             let (name, at) = (&service.name, service.location_of("healthcheck"));
-            let message = format!("`{name}` has no health check");
-            let found = if self.is_strict {
-                Diagnostic::error(at, message + ", which `service_healthy` needs")
-            } else {
-                Diagnostic::warning(at, message + ", so it is healthy once it runs")
-            };
-            warnings
-                .push(found.with_hint("set `healthcheck.test`, or depend on `service_started`"));
+            let message = format!("`{name}` has no health check, so it is healthy once it runs");
+            let hint = "set `healthcheck.test`, or depend on `service_started`";
+            warnings.push(Diagnostic::warning(at, message).with_hint(hint));
         }
         warnings
     }

@@ -15,8 +15,8 @@ use stead_model::{Items, Job, isolation, project};
 use super::api::{Namespace, failed_to, unexpected};
 use super::remembered::read_job;
 use super::{Api, Error, variables};
-use crate::Project;
 use crate::convert::addresses::external_key;
+use crate::{Diagnostic, Project};
 
 const PREFIX: &str = "stead/networks/";
 const ITEM: &str = "definition";
@@ -143,13 +143,14 @@ fn copy_in(job: &Job, name: &str) -> Option<Network> {
 }
 
 /// Gives the project the definitions of the external networks that it uses. Without a readable
-/// definition, its `stored` job keeps its copy. Fails for an unknown network if it `must_exist`.
+/// definition, its `stored` job keeps its copy. Returns a warning for each network that has
+/// neither a definition nor a member, because its name may be misspelled.
 pub(super) async fn resolve(
     api: &Namespace<'_>,
     project: &mut Project,
     stored: Option<&Job>,
-    must_exist: bool,
-) -> Result<(), Error> {
+) -> Result<Vec<Diagnostic>, Error> {
+    let mut warnings = Vec::new();
     let used: BTreeSet<&String> =
         project.services.iter().flat_map(|it| it.networks.keys()).collect();
     for (key, network) in &mut project.networks {
@@ -157,21 +158,22 @@ pub(super) async fn resolve(
         if !network.external || !used.contains(key) || BUILT_IN.contains(&name) {
             continue;
         }
-        let created = read(api, name, &[403, 404]).await?.map(|(created, _)| created);
+        // 400 is for a name that is too long for a variable.
+        let created = read(api, name, &[400, 403, 404]).await?.map(|(created, _)| created);
         if let Some(Network { internal, subnets, lan }) = created.or_else(|| copy_in(stored?, name))
         {
             network.internal |= internal;
             let defined = Membership { subnets, lan, ..Membership::default() };
             project.extensions.entry(external_key(key)).or_default().value = json!(defined);
-        } else if must_exist && find_member(api, name, |_| true).await?.is_none() {
-            return Err(Error::refused(
-                format!("network {name} declared as external, but could not be found"),
-                format!(
-                    "nothing was changed. Start the project that defines it, or run `stead \
-                     compose network create {name}`"
-                ),
-            ));
+        } else if matches!(find_member(api, name, |_| true).await, Ok(None)) {
+            let message =
+                format!("the external network `{name}` was not created, and no other app is in it");
+            let hint = format!(
+                "apps that name it will share it. Check the spelling, or confirm it with `stead \
+                 compose network create {name}`"
+            );
+            warnings.push(Diagnostic::warning(&network.location, message).with_hint(hint));
         }
     }
-    Ok(())
+    Ok(warnings)
 }

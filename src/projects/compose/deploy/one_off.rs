@@ -64,10 +64,8 @@ pub async fn plan<A: Api>(
     // `volumes_from` also shares the `VOLUME` paths of the other services' images.
     let options = Options { node: request.node.clone(), ..Options::default() };
     let cluster = Cluster::read(&own, name, request.node.clone()).await?;
-    let submission = super::images::Submission { can_build: true, is_new: false };
     let (project, _) =
-        super::images::complete(&own, &loaded.project, stored, &options, &cluster, submission)
-            .await;
+        super::images::complete(&own, &loaded.project, stored, &options, &cluster, true).await;
     let project = isolation::resolve(&project, stored, request, &super::Choices::default())?;
     let mut derived = loaded.clone();
     derived.project = derive(&project, one_off);
@@ -81,7 +79,7 @@ pub async fn plan<A: Api>(
     }
     user_namespace::inherit(&mut derived.project, stored);
     socket::inherit(&mut derived.project, stored);
-    super::networks::resolve(&own, &mut derived.project, stored, false).await?;
+    super::networks::resolve(&own, &mut derived.project, stored).await?;
     if let Some(own) = derived.project.services.first_mut()
         && stored.is_some_and(|job| user_namespace::has_exempt_peer(job, &service.name))
     {

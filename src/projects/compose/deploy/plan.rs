@@ -190,14 +190,16 @@ async fn complete(
     cluster: &Cluster,
     choices: &Choices,
 ) -> Result<(Project, Vec<Diagnostic>), Error> {
-    let (has_files, is_new) = (options.directory.is_some(), old.is_none() && !choices.has_record);
-    let submission = super::images::Submission { can_build: has_files, is_new };
-    let (mut completed, notes) =
-        super::images::complete(api, project, old, options, cluster, submission).await;
+    let can_build = options.directory.is_some();
+    let (mut completed, mut notes) =
+        super::images::complete(api, project, old, options, cluster, can_build).await;
     if notes.iter().any(Diagnostic::is_error) {
         return Err(Error::Invalid(notes));
     }
-    super::networks::resolve(api, &mut completed, old, is_new && !choices.assumes_networks).await?;
+    let missing = super::networks::resolve(api, &mut completed, old).await?;
+    if !choices.assumes_networks {
+        notes.extend(missing);
+    }
     convert::socket::inherit(&mut completed, old);
     Ok((completed, notes))
 }
