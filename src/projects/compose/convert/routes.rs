@@ -10,6 +10,7 @@ use super::ports::Ports;
 use super::values::require_plain;
 use super::{Context, Domain, Options};
 use crate::catalog::LOGIN_KEY;
+use crate::load::UNREAD_RESTRICTION;
 use crate::project::{Protocol, Service, Text};
 
 /// Common HTTP ports, in order of preference.
@@ -170,6 +171,11 @@ pub(super) fn convert(
     }
     for (_, route) in routes.iter_mut().filter(|(port, _)| !labelled.contains(*port)) {
         route.tags.extend(disabled_tags(cx, service).into_iter().map(Value::from));
+    }
+    if let Some(key) = cx.project.extensions.get(UNREAD_RESTRICTION).filter(|_| !routes.is_empty())
+    {
+        let message = format!("the routes of `{}` would lack this restriction", service.name);
+        cx.error(&key.location, message, &format!("write `{LOGIN_KEY}: true`, or remove the key"));
     }
     let mut tags = if routes.is_empty() { Vec::new() } else { option_tags(cx, service) };
     tags.extend(login_tag(cx, service));

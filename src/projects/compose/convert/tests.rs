@@ -342,3 +342,26 @@ proptest! {
         prop_assert_eq!(parsed.unwrap(), json!({"b": [expected]}));
     }
 }
+
+#[test]
+fn a_misspelled_login_is_refused_only_beside_a_route() {
+    for (key, is_doubtful) in [
+        ("x-sted-login: true", true),
+        ("x-stead_login: true", true),
+        ("x-stead: {login: true}", true),
+        ("x-stead-login:", true),
+        ("x-ingress-private: [ingress.private=true]", false),
+    ] {
+        for indent in ["", "    "] {
+            let text = format!("services:\n  web:\n    image: a\n{indent}{key}\n");
+            let files = MemoryFiles::default().with("/srv/photos/compose.yaml", text);
+            let from = LoadOptions { directory: "/srv/photos".into(), ..LoadOptions::default() };
+            let loaded = load(&files, &from).unwrap();
+            assert!(!loaded.has_errors(), "{key}");
+            assert_eq!(loaded.diagnostics.len(), usize::from(is_doubtful), "{key}");
+            convert(&loaded.project, &options(&[], &[])).unwrap();
+            let routed = convert(&loaded.project, &options(&["web=a.test"], &[]));
+            assert_eq!(routed.is_err(), is_doubtful, "{key}");
+        }
+    }
+}

@@ -33,6 +33,8 @@ pub(super) struct Context<'a> {
     pub unset: BTreeSet<String>,
     /// Whether the files are not valid Compose files.
     pub is_invalid: bool,
+    /// The first ignored key that may have been meant to restrict access.
+    pub unread_restriction: Option<Location>,
     /// The services that the command concerns, or `None` for all.
     pub selected: Option<BTreeSet<String>>,
     pub skipped: &'a [Step],
@@ -56,6 +58,7 @@ impl<'a> Context<'a> {
             scope: Scope::default(),
             unset: BTreeSet::new(),
             is_invalid: false,
+            unread_restriction: None,
             selected: None,
             skipped: &[],
             references: BTreeMap::new(),

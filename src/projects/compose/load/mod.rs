@@ -158,6 +158,9 @@ fn load_in(mut cx: Context<'_>) -> Result<Loaded, Vec<Diagnostic>> {
     }
 }
 
+/// Marks a project with an ignored key that may be a restriction. No file can have this extension.
+pub(crate) const UNREAD_RESTRICTION: &str = "unread restriction";
+
 /// Returns `None` if invalid values were dropped, because later checks would report their absence.
 fn read(cx: &mut Context<'_>) -> Result<Option<Loaded>, Diagnostic> {
     let mut paths = discover::discover(cx)?;
@@ -175,6 +178,9 @@ fn read(cx: &mut Context<'_>) -> Result<Option<Loaded>, Diagnostic> {
         disabled_services,
         ..typed::project(cx, &root)
     };
+    if let Some(location) = cx.unread_restriction.take() {
+        project.extensions.entry(UNREAD_RESTRICTION.to_owned()).or_default().location = location;
+    }
     if let Err(error) = crate::catalog::apply(&mut project) {
         cx.report(error);
     }

@@ -140,14 +140,16 @@ fn object(
     let Value::Map(map) = &mut node.value else { return Err(node.invalid(name, "a mapping")) };
     map.retain(|key, child| {
         let Some(field) = fields.iter().find(|field| field.name == key) else {
-            let is_extension = key.starts_with("x-") && !is_meant_for_stead(key, child);
+            let is_extension = key.starts_with("x-") && !key.starts_with("x-stead-");
             if !is_extension {
                 cx.fail_with(|| unknown_key(key, child, name, fields));
+            } else if may_restrict(key, child) {
+                ignore_restriction(cx, key, child);
             }
             return is_extension;
         };
         if key == LOGIN_KEY && child.is_null() && child.tag == Tag::Merge {
-            cx.fail(child.invalid(key, "`true`, `false`, or names of policies"));
+            ignore_restriction(cx, key, child);
         }
         normalize(cx, child, key, &field.shape);
         // `command: null` restores the image's command in an override file.
@@ -158,12 +160,21 @@ fn object(
     Ok(())
 }
 
-/// Whether an unknown extension must not be ignored. A mapping is usually the target of an anchor.
-fn is_meant_for_stead(key: &str, node: &Node) -> bool {
-    key.starts_with("x-stead-")
-        || node.map().is_none() && resembles_restriction(key)
+/// Whether an unknown extension may be a misspelled restriction. A mapping or a list of labels is
+/// usually the target of an anchor.
+fn may_restrict(key: &str, node: &Node) -> bool {
+    let has_labels = node.items().iter().any(|it| it.as_str().is_some_and(|it| it.contains('=')));
+    node.map().is_none() && !has_labels && resembles_restriction(key)
         || key == "x-stead"
             && node.entries().any(|(name, _)| resembles_restriction(&format!("{key}-{name}")))
+}
+
+/// Warns about the key. The conversion refuses the project if it has a route.
+fn ignore_restriction(cx: &mut Context<'_>, key: &str, node: &Node) {
+    let message = format!("`{}` restricts nothing as it is written", stead_sys::text::excerpt(key));
+    let hint = format!("set `{LOGIN_KEY}` to `true`, `false`, or names of policies");
+    cx.report(Diagnostic::warning(&node.key, message).with_hint(hint));
+    cx.unread_restriction.get_or_insert_with(|| node.key.clone());
 }
 
 fn unknown_key(key: &str, node: &Node, parent: &str, fields: &[Field]) -> Diagnostic {
