@@ -405,6 +405,10 @@ impl ConfigResolver<'_> {
                 ));
             }
             config.warnings.extend(server.warnings(is_client || config.tls.is_some()));
+            if server::raft_multiplier(s).is_err() {
+                let text = "`server.raft_multiplier` is ignored: expected a number from 1 to 10";
+                config.warnings.push(text.to_owned());
+            }
             config.server = Some(server);
         }
         Ok(())

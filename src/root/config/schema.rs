@@ -104,7 +104,7 @@ const TABLE: &[(Kind, Support, &str)] = &[
     // The scheduler always checks all nodes.
     (Any, Ignored, "server.default_scheduler_config.node_limit_for_feasibility_checks"),
     (Any, Unimplemented, "server.data_dir"),
-    (Int, Supported, "server.raft_multiplier"),
+    (Any, Supported, "server.raft_multiplier"),
     (List, Supported, "server.server_join.retry_join server.server_join.start_join"),
     (List, Supported, "server.retry_join server.start_join"),
     // A server retries until it has joined a cluster.

@@ -47,7 +47,6 @@ impl ServerRole {
             "server.start_join",
         ])?;
         join.extend(options.join.iter().map(|server| address::server_rpc_addr(server)));
-        raft_multiplier(s)?;
         let explicit = options.bootstrap_expect.or(s.number("server.bootstrap_expect")?);
         if explicit == Some(0) && join.is_empty() {
             return Err(s.invalid("server.bootstrap_expect", "expected 1 (the default) or 3"));

@@ -330,3 +330,12 @@ fn unknown_empty_block_is_rejected() {
         "ui {}\nplugin \"docker\" {}\nplugin \"exec\" {\n config {}\n}\nclient {\n meta {}\n}";
     resolved(known).unwrap();
 }
+
+#[test]
+fn an_invalid_raft_multiplier_is_ignored_with_a_warning() {
+    for (value, is_ignored) in [("10", false), ("11", true), ("1.5", true)] {
+        let text = format!("server {{\nenabled = true\nraft_multiplier = {value}\n}}");
+        let warnings = resolved(&text).unwrap().warnings;
+        assert_eq!(warnings.concat().contains("raft_multiplier"), is_ignored, "{value}");
+    }
+}
