@@ -42,7 +42,11 @@ pub(crate) async fn delete(session: &Session, trashes_volumes: bool) -> NodeApiR
 ///
 /// Deletes the project only if it is still at the version `copied`, of which the caller has a copy.
 /// Returns the version that stays, or 0.
-pub(crate) async fn down(session: &Session, copied: Option<u64>) -> NodeApiResult<Applied> {
+pub(crate) async fn down(
+    session: &Session,
+    copied: Option<u64>,
+    forgets_exposure: bool,
+) -> NodeApiResult<Applied> {
     let (_guard, mut record) = session.open().await?;
     let keeps_variables = has_unmatched_edits(&record)?;
     if record.current().is_some() && !keeps_variables {
@@ -54,11 +58,26 @@ pub(crate) async fn down(session: &Session, copied: Option<u64>) -> NodeApiResul
     for key in jobs(&record) {
         purge(session, &key).await?;
     }
+    if forgets_exposure {
+        Box::pin(forget_exposure(session, &mut record)).await?;
+    }
     if !keeps_variables {
         let (api, key) = (session.api(), &session.key);
         deploy::remove_variables(&api, &key.namespace, &key.id).await.map_err(Rejection::from)?;
     }
     Ok(applied(&record, ""))
+}
+
+/// Adds a version without domains and public ports.
+async fn forget_exposure(session: &Session, record: &mut Record) -> NodeApiResult<()> {
+    let Some(entry) = record.current() else { return Ok(()) };
+    // An earlier `down` may have deleted the job's variables.
+    let (mut definition, variables) = (record.definition(entry)?, record.load(&entry.variables)?);
+    definition.domains.clear();
+    definition.public.clear();
+    let note = "Forget the domains and public ports";
+    let entry = record.stage(&definition, &variables, session.caller.name(), note).await?;
+    record.commit(entry).await.map(drop)
 }
 
 /// Whether a variable has a direct edit that no value of the project can hold.

@@ -21,6 +21,11 @@ fn commands_keep_the_record_and_the_job_in_step() {
 }
 
 #[test]
+fn down_forgets_public_ports_only_with_the_volumes() {
+    crate::scripts::scenario("it/compose/down");
+}
+
+#[test]
 fn a_start_during_a_stop_leaves_no_command_or_container_waiting() {
     if stead_testkit::require_root() {
         super::logs::assert_script_succeeds("overlaps.sh");

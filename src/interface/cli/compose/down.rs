@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stead_api_client::v1;
 use stead_compose::convert::{Options, anonymous_volumes};
+use stead_compose::record::View;
 use stead_compose::{Project, deploy};
 use stead_model::container::{Container, HOOKS_META, State};
 use stead_model::host_volume::HostVolumeStub;
@@ -14,7 +15,7 @@ use stead_sys::sort::CollectMap as _;
 
 use super::api::failure;
 use super::project::ProjectArgs;
-use super::record::is_only_copy;
+use super::record::{is_exposed, is_only_copy, keeps_exposure};
 use super::removal::Remover;
 use super::{deployed, stack};
 use crate::client::{Client, ClientError};
@@ -31,7 +32,8 @@ const MIN_REPLICAS: u64 = 64;
 ///
 /// Keeps the volumes unless -volumes is given. Bind mounts and external volumes are always kept,
 /// and so is a volume that another job mounts, even a stopped one. The project stays, stopped, if
-/// it has a domain or a public port, or the only copy of a file or of a value.
+/// it has a domain or a public port, or the only copy of a file or of a value. With -volumes, a
+/// project from a directory forgets its domains and public ports, unless a value was edited in stead.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(crate) struct Args {
@@ -64,6 +66,11 @@ impl Args {
     fn includes(&self, service: &str) -> bool {
         self.services.is_empty() || self.services.iter().any(|name| name == service)
     }
+
+    /// Whether the project loses domains or public ports together with its job.
+    fn forgets_exposure(&self, View { definition, .. }: &View) -> bool {
+        self.volumes && is_exposed(definition) && !keeps_exposure(definition)
+    }
 }
 
 pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection) -> Outcome {
@@ -88,6 +95,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     let remover = Remover { client: &client, job: &job, files: &files, timeout: args.timeout };
     let (record, mut nodes) = (Record { client: &client, job: &job }, BTreeSet::new());
     let view = record.find().await?;
+    let forgets = view.as_ref().is_some_and(|it| args.forgets_exposure(it));
     if let Some(stored) = &stored {
         let remembered = || deploy::remembered(&client, &job.namespace, &job.id);
         let last = remembered().await.map_err(failure)?;
@@ -100,7 +108,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         let left = remembered().await.map_err(failure)?.as_ref().and_then(deployed::exposure_flags);
         if let Some(flags) =
             last.as_ref().and_then(deployed::exposure_flags).filter(|it| left.as_ref() != Some(it))
-            && !(args.services.is_empty() && view.is_some())
+            && (forgets || view.is_none() || !args.services.is_empty())
         {
             output::note(format!(
                 "hint: its domains and public ports are forgotten; `stead compose up {flags}` \
@@ -118,8 +126,11 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         output::line("Nothing was changed, because of -dry-run");
         return Ok(0);
     }
-    if args.services.is_empty() {
-        remove_record(record).await?;
+    // With -volumes, the job is also deleted if all its services are named.
+    let names_all =
+        stored.as_ref().is_some_and(|it| deployed::services(it).all(|it| args.includes(it)));
+    if args.services.is_empty() || (forgets && names_all) {
+        remove_record(&args, record).await?;
     }
     let project = project.filter(|_| !files.is_named_only());
     for image in images(&args, &job.id, stored.as_ref(), project.as_ref()) {
@@ -142,10 +153,12 @@ fn note_unknown_volumes() {
 }
 
 /// Deletes the job's variables, and the stored project unless it is the only copy of its files.
-async fn remove_record(record: Record<'_>) -> Result<(), Failure> {
+async fn remove_record(args: &Args, record: Record<'_>) -> Result<(), Failure> {
     let (Record { client, job }, view) = (record, record.find().await?);
-    let copied = view.as_ref().filter(|it| !is_only_copy(it)).map(|it| it.summary.version.number);
-    let is_kept = match record.down(copied).await {
+    let forgets = view.as_ref().is_some_and(|it| args.forgets_exposure(it));
+    let is_copy = |it: &&View| !is_only_copy(it) && (forgets || !is_exposed(&it.definition));
+    let copied = view.as_ref().filter(is_copy).map(|it| it.summary.version.number);
+    let is_kept = match record.down(copied, forgets).await {
         Ok(applied) => applied.version != 0,
         // An agent before version 0.4.0 lacks the route, and answers 403 to most tokens. 400 is for a
         // job whose name no project can have.
@@ -159,8 +172,9 @@ async fn remove_record(record: Record<'_>) -> Result<(), Failure> {
         Err(error) => return Err(error.into()),
     };
     if is_kept {
+        let kept = if forgets { "files and values" } else { "files, values and domains" };
         output::line(format!(
-            "Kept the project's files, values and domains, which have no other copy; `stead \
+            "Kept the project's {kept}, which have no other copy; `stead \
              project start {0}` runs it again, and `stead project delete {0}` deletes it",
             job.id
         ));

@@ -189,17 +189,26 @@ fn settings(mut settings: Settings, project: &Project, plan: &Plan, choices: &Ch
     settings
 }
 
-/// Whether `down` must keep the record, because it has the only copy of a file, a value, a domain or
-/// a public port.
+/// Whether the domains and public ports outlast `down -volumes`, because the project is managed in
+/// stead and not only through the flags of `up`.
+pub(super) fn keeps_exposure(definition: &Definition) -> bool {
+    match definition.source {
+        Source::Directory { .. } => definition.values != definition.source_values,
+        _ => !is_reconstructed(definition),
+    }
+}
+
+pub(super) fn is_exposed(definition: &Definition) -> bool {
+    !definition.domains.is_empty() || !definition.public.is_empty()
+}
+
+/// Whether `down` must keep the record, because it has the only copy of a file or a value.
 pub(super) fn is_only_copy(view: &View) -> bool {
-    let Definition { source, settings, values, source_values, domains, public, .. } =
-        &view.definition;
+    let Definition { source, settings, values, source_values, .. } = &view.definition;
     let Source::Directory { path } = source else { return true };
     let is_lost = |file: &String| !Path::new(path).join(file).is_file();
     (view.is_redacted && !values.0.is_empty())
         || values != source_values
-        || !domains.is_empty()
-        || !public.is_empty()
         || !Path::new(path).is_dir()
         || settings.compose_files.iter().any(is_lost)
 }

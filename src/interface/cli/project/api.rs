@@ -55,9 +55,14 @@ impl Record<'_> {
     }
 
     /// Removes the jobs and their variables, and the project if it is at the version `copied`.
-    pub(crate) async fn down(self, copied: Option<u64>) -> Result<Applied, ApiError> {
+    pub(crate) async fn down(
+        self,
+        copied: Option<u64>,
+        forgets_exposure: bool,
+    ) -> Result<Applied, ApiError> {
         let version = copied.map(|it| it.to_string()).unwrap_or_default();
         let call = self.job.at(calls::down_project).given(&[("delete_version", &version)]);
+        let call = if forgets_exposure { call.with("forget_exposure", "true") } else { call };
         call.send(&Adapter(self.client)).await
     }
 

@@ -31,7 +31,7 @@ pub(crate) const ALL: &[Route<Projects>] = routes! { |cx: Projects, r|
     Put "project/*/restart", Namespace(&[AllocLifecycle]), Leader
         => change(cx, r, Change::Restart).await;
     Put "project/*/down", Namespace(&[SubmitJob, PurgeJob]), Leader
-        => change(cx, r, Change::Down { copied: copied_version(&r)? }).await;
+        => change(cx, r, down(&r)?).await;
     Get "project/*", Namespace(&[ReadJob]), State
         => respond(&read::view(&Session::new(cx, &r)?, &r)?);
     Delete "project/*", Namespace(&[SubmitJob, PurgeJob]), Leader
@@ -42,7 +42,7 @@ enum Change {
     Stop,
     Start,
     Restart,
-    Down { copied: Option<u64> },
+    Down { copied: Option<u64>, forgets_exposure: bool },
     Delete { trashes_volumes: bool },
 }
 
@@ -52,7 +52,9 @@ impl Change {
             Self::Stop => Box::pin(control::stop(session)).await,
             Self::Start => Box::pin(control::start(session)).await,
             Self::Restart => Box::pin(control::restart(session)).await,
-            Self::Down { copied } => Box::pin(delete::down(session, copied)).await,
+            Self::Down { copied, forgets_exposure } => {
+                Box::pin(delete::down(session, copied, forgets_exposure)).await
+            }
             Self::Delete { trashes_volumes } => {
                 Box::pin(delete::delete(session, trashes_volumes)).await
             }
@@ -60,10 +62,11 @@ impl Change {
     }
 }
 
-fn copied_version(request: &FeatureRequest<'_>) -> NodeApiResult<Option<u64>> {
+fn down(request: &FeatureRequest<'_>) -> NodeApiResult<Change> {
     let text = Some(request.param("delete_version")).filter(|it| !it.is_empty());
     let invalid = |_| fail(ErrorKind::Invalid, "invalid `delete_version`: expected a number");
-    text.map(str::parse).transpose().map_err(invalid)
+    let copied = text.map(str::parse).transpose().map_err(invalid)?;
+    Ok(Change::Down { copied, forgets_exposure: request.param("forget_exposure") == "true" })
 }
 
 fn trashes_volumes(request: &FeatureRequest<'_>) -> NodeApiResult<bool> {
