@@ -38,6 +38,11 @@ fn setup_handles_sudo_packages_and_unsuitable_binaries() {
 }
 
 #[test]
+fn setup_names_the_domains_that_an_upgrade_closes() {
+    scenario("closing", None);
+}
+
+#[test]
 fn upgrade_from_0_2_0_loses_no_write() {
     if let Some(before) = released::binary("0.2.0") {
         scenario("released", Some(&before));

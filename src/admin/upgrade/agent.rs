@@ -16,8 +16,8 @@ use stead_view::{AgentSelf, IngressRoute, IngressStatus};
 use crate::health::{Health, Proxy, Route};
 use crate::socket::{Socket, SocketError};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_RESPONSE_BYTES: usize = 64 << 20;
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const MAX_RESPONSE_BYTES: usize = 64 << 20;
 const MAX_SNAPSHOT_BYTES: usize = 1 << 30;
 
 views! { "PascalCase"

@@ -10,6 +10,8 @@
 //! start that its predecessor cannot read.
 
 mod agent;
+#[doc(hidden)]
+pub mod closed_routes;
 pub mod files;
 mod health;
 mod options;

@@ -52,6 +52,16 @@ impl Upgrade<'_> {
     /// process ignores SIGHUP, SIGINT and SIGTERM. After a refusal, an upgrade that was already
     /// pending remains so.
     pub fn run(&self, replace: &dyn Fn() -> anyhow::Result<()>) -> Result<(), Failed> {
+        self.run_closing(&[], replace)
+    }
+
+    /// Like [`Self::run`], but is not undone because the routes with the names in `closed` fail.
+    #[doc(hidden)]
+    pub fn run_closing(
+        &self,
+        closed: &[String],
+        replace: &dyn Fn() -> anyhow::Result<()>,
+    ) -> Result<(), Failed> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| refused(&anyhow::Error::from(error)))?;
         let mut attempt = Attempt {
@@ -68,6 +78,7 @@ impl Upgrade<'_> {
             is_disturbed: false,
         };
         runtime.block_on(Box::pin(attempt.prepare())).map_err(|error| refused(&error))?;
+        attempt.before.routes.retain(|name, _| !closed.contains(name));
         if let Err(error) = runtime.block_on(Box::pin(attempt.switch(replace))) {
             return Err(runtime.block_on(Box::pin(attempt.undo(&error))));
         }

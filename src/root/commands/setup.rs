@@ -212,6 +212,7 @@ pub(super) fn run(request @ Request { args, .. }: Request<'_>) -> Outcome {
         line(
             "The service keeps the binary of the Debian package. Upgrade it with `apt` or `dpkg`.",
         );
+        upgrade::announce_closed_routes();
     }
     if steps.is_empty() {
         is_effective.then(|| join::check(&installed, &goal, &steps, true)).transpose()?;
@@ -239,6 +240,7 @@ pub(super) fn run(request @ Request { args, .. }: Request<'_>) -> Outcome {
     if is_upgrade {
         line("A server saves a snapshot first. If the new version fails, the upgrade is undone.");
     }
+    let closed = if is_upgrade { upgrade::announce_closed_routes() } else { Vec::new() };
     if args.dry_run {
         return Ok(0);
     }
@@ -259,7 +261,7 @@ pub(super) fn run(request @ Request { args, .. }: Request<'_>) -> Outcome {
         note(format!("warning: deployments from git will not work: {error:#}"));
     }
     if is_upgrade {
-        upgrade::execute(plan::BINARY, &steps)?;
+        upgrade::execute(plan::BINARY, &steps, &closed)?;
     } else {
         steps.iter().try_for_each(install::execute)?;
     }

@@ -4,10 +4,10 @@ use std::process::ExitCode;
 
 use stead_cli::exit::Failure;
 use stead_cli::output::{line, note};
-use stead_upgrade::{Upgrade, files};
+use stead_upgrade::{Upgrade, closed_routes, files};
 
 use super::install;
-use super::plan::{InstalledState, PACKAGED, Step, TOKEN, UNIT};
+use super::plan::{CONFIG_DIR, InstalledState, PACKAGED, Step, TOKEN, UNIT};
 
 /// Whether `steps` replace the binary or the unit of a service. A host that joins another cluster
 /// has no earlier condition to return to.
@@ -18,8 +18,17 @@ pub(crate) fn is_upgrade(found: &InstalledState, steps: &[Step]) -> bool {
         && !steps.iter().any(|it| matches!(it, Step::Write { path: TOKEN, .. }))
 }
 
+/// Prints the routes that this version closes, and returns their names. Only a server has them.
+pub(crate) fn announce_closed_routes() -> Vec<String> {
+    let Some(config) = install::config().filter(|it| it.server.is_some()) else {
+        return Vec::new();
+    };
+    closed_routes::announce(&config, CONFIG_DIR, stead_ingress::feature::job_sources, line)
+}
+
 /// Executes `steps` as an upgrade of `binary`, which reloads and restarts the service itself.
-pub(crate) fn execute(binary: &str, steps: &[Step]) -> Result<(), Failure> {
+/// `closed` is the result of [`announce_closed_routes`].
+pub(crate) fn execute(binary: &str, steps: &[Step], closed: &[String]) -> Result<(), Failure> {
     let config = install::config().ok_or_else(|| Failure::new("failed to read /etc/stead"))?;
     let paths = steps.iter().filter_map(|step| match step {
         Step::Write { path, .. } | Step::Delete(path) => Some(*path),
@@ -30,7 +39,9 @@ pub(crate) fn execute(binary: &str, steps: &[Step]) -> Result<(), Failure> {
         steps.iter().filter(|it| !matches!(it, Step::Systemctl(_))).try_for_each(install::execute)
     };
     let upgrade = Upgrade { binary, files: &paths, config: &config, report: line };
-    upgrade.run(&replace).map_err(|failed| Failure::new(failed.text).code(failed.code))?;
+    upgrade
+        .run_closing(closed, &replace)
+        .map_err(|failed| Failure::new(failed.text).code(failed.code))?;
     // A repeated `-join` also enables and starts a disabled service.
     let mut rest = steps.iter().filter(|it| matches!(it, Step::Systemctl(["enable" | "start", _])));
     rest.try_for_each(install::execute).map_err(Failure::from)
@@ -43,7 +54,7 @@ pub fn main() -> ExitCode {
         Some(error) => {
             Err(Failure::new(format!("this version rejects the configuration: {error}")))
         }
-        None => execute(PACKAGED, &[]),
+        None => execute(PACKAGED, &[], &announce_closed_routes()),
     });
     let Err(failure) = result else { return ExitCode::SUCCESS };
     note(&failure.text);

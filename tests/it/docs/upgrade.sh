@@ -285,6 +285,37 @@ scenario_package() {
   [ ! -e /var/lib/stead-upgrade ]
 }
 
+# The running agent knows a middleware that the new one lacks. Like 0.3.0, it therefore serves the domain.
+scenario_closing() {
+  local traefik='"traefik.enable=true", "traefik.http.routers.a.middlewares=gate@file"'
+  printf 'ingress {\n  middleware "gate" {\n    compress {}\n  }\n}\n' >gate.hcl
+  install_old
+  cp gate.hcl /etc/stead
+  systemctl restart stead
+  eventually stead var put -force probe k=v
+  start_app
+  sed "s/web/wiki/; s/internal\"/&, $traefik/" web.hcl | stead job run -detach -
+  local wiki=(curl -fsSk -m 20 --resolve wiki.internal:443:127.0.0.1 https://wiki.internal/)
+  eventually "${wiki[@]}"
+  expect 0 snapshot $new setup -dry-run
+  [[ $(<said) != *warning* ]]
+
+  rm /etc/stead/gate.hcl
+  expect 0 'closes wiki.internal .*unknown middleware "gate".*ingress.public' $new setup -dry-run
+  [[ $(<said) != *web.internal* ]]
+  expect 0 Replaced upgrade
+  [[ $(<said) == *'closes wiki.internal'*Saved* ]]
+  runs $new
+  request
+  expect 22 503 "${wiki[@]}"
+
+  # The next upgrade closes nothing.
+  install $new next
+  echo next >>next
+  expect 0 snapshot ./next setup -dry-run
+  [[ $(<said) != *warning* ]]
+}
+
 scenario_client() {
   install_old -join 10.0.0.1 -token "$(<.token)"
   eventually stead check

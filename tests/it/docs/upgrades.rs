@@ -56,6 +56,11 @@ fn a_full_disk_a_downgrade_and_a_running_backup_are_refused() {
 }
 
 #[test]
+fn a_domain_that_closes_is_named_first() {
+    on_one_host("closing");
+}
+
+#[test]
 fn a_broken_server_is_saved_and_repaired() {
     on_one_host("repair");
 }

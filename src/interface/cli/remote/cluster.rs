@@ -1,6 +1,7 @@
 //! `setup -cluster`: upgrades the hosts of a cluster one at a time, by the rules of
 //! [`stead_remote::rollout`]. It stores no progress: each run reads the state from the hosts.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -41,6 +42,8 @@ struct Agent {
     node_id: Option<String>,
     previous_version: String,
     is_current: bool,
+    /// The warnings of its plan, such as the domains that the upgrade closes.
+    warnings: Vec<String>,
 }
 
 /// A member of the cluster whose host was not named.
@@ -99,18 +102,18 @@ impl Agent {
         let own = get(&mut target, v1::agent()).map_err(|failure| {
             failure.hint("start that agent, or repair its host alone with `stead setup -host`")
         })?;
-        for mode in ["-check", "-dry-run"] {
-            let mut lines = Vec::new();
-            if target.setup(command, mode, &mut |line| lines.push(line.to_owned()))? != 0 {
-                return Err(Failure::new(format!("{host}: {}", lines.join("\n"))));
-            }
+        let mut lines = Vec::new();
+        if target.setup(command, "-check", &mut |line| lines.push(line.to_owned()))? != 0 {
+            return Err(Failure::new(format!("{host}: {}", lines.join("\n"))));
         }
+        let warnings = target.check(command)?;
         let version = text(own.stats.get("stead").and_then(|it| it.get("version")));
         Ok(Self {
             server_id: text(own.member.tags.get("id")),
             node_id: own.node_id().map(str::to_owned),
             previous_version: version.unwrap_or_default(),
             is_current: target.staged.is_current().map_err(failed(host))?,
+            warnings,
             target,
         })
     }
@@ -259,6 +262,9 @@ impl Cluster {
             rows.push(row([member.name.as_str(), role, member.version.as_str(), "left out"]));
         }
         output::line(table(&rows));
+        for warning in self.pending().flat_map(|it| &it.warnings).collect::<BTreeSet<_>>() {
+            output::line(warning);
+        }
         Ok(left_out)
     }
 

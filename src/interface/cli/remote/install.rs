@@ -111,11 +111,12 @@ impl Target {
         Ok(())
     }
 
-    /// Fails if `setup` would refuse `command` on this host.
-    pub(super) fn check(&mut self, command: &Command) -> Result<(), Failure> {
+    /// Fails if `setup` would refuse `command` on this host. Returns the warnings of its plan.
+    pub(super) fn check(&mut self, command: &Command) -> Result<Vec<String>, Failure> {
         let mut lines = Vec::new();
         if self.setup(command, "-dry-run", &mut |line| lines.push(line.to_owned()))? == 0 {
-            return Ok(());
+            lines.retain(|line| line.starts_with("warning: "));
+            return Ok(lines);
         }
         Err(Failure::new(format!("{}: {}", self.host, lines.join("\n"))))
     }
@@ -127,6 +128,10 @@ impl Target {
             print("- install the package with apt-get, which starts or restarts the agent");
             if command.configures() {
                 print(&format!("- stead setup {}", command.forwarded_flags().join(" ")));
+            }
+            // The package's scripts decide whether it can be installed.
+            for warning in self.check(&Command::default()).unwrap_or_default() {
+                print(&warning);
             }
         } else {
             let code = self.setup(command, "-dry-run", &mut |line| plan.push(line.to_owned()))?;
@@ -171,7 +176,7 @@ pub(crate) fn run(host: &Destination, mut command: Command) -> Outcome {
         let scope = if args.server { Scope::Server } else { Scope::Client };
         let transfer = Transfer::plan(&mut server, host, &mut target.staged.shell, scope)?;
         transfer.print();
-        let check = || target.check(&Command::default());
+        let check = || target.check(&Command::default()).map(drop);
         if !join::resolve(&mut server, &mut command.args, command.listen, check)? {
             return Ok(0);
         }

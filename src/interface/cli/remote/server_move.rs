@@ -265,7 +265,9 @@ fn install(
         return Err(Failure::new(text).hint("upgrade it first with `stead setup`"));
     }
     print(&format!("==> Joining {}", target.host));
-    join::resolve(old, &mut command.args, args.listen, || target.check(&Command::default()))?;
+    join::resolve(old, &mut command.args, args.listen, || {
+        target.check(&Command::default()).map(drop)
+    })?;
     target.check(&command)?;
     settings.apply(&mut target.staged.shell).map_err(failed(&target.host))?;
     // The advice of a successful `setup` is meant for a growing cluster.

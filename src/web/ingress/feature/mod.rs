@@ -47,6 +47,8 @@ use tokio::sync::{Mutex, Notify, watch};
 
 use self::address::Addresses;
 
+#[doc(hidden)]
+pub use self::feed::job_sources;
 pub use self::node::client_link::ClientLink;
 use self::node::controller::{self, Applied};
 pub use self::node::login::Logins;

@@ -33,6 +33,11 @@ impl Blocks {
     }
 }
 
+/// Returns a source for each `service` block of `job`.
+pub fn job_sources(job: &Job) -> Vec<Source> {
+    Blocks::of(job, |service| vec![&service.tags]).sources
+}
+
 fn collect(job: &Job, select: impl Fn(&Service) -> Vec<&Vec<String>>) -> Option<Vec<Source>> {
     let (mut sources, mut left) = (Vec::new(), MAX_BYTES);
     for group in &job.task_groups {

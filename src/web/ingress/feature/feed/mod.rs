@@ -24,6 +24,7 @@ use stead_routes::wake::Sleeper;
 use stead_sys::tasks::cpu_bound;
 
 pub(crate) use self::admission::excess;
+pub use self::blocks::job_sources;
 pub(crate) use self::claims::{CLAIMS_PREFIX, encode_claims};
 pub(crate) use self::guards::Guards;
 pub(crate) use self::pace::Pace;
