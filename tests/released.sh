@@ -5,7 +5,7 @@
 # Exits with 69 if the commit is missing, or with --cached, if the binary is.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-declare -A commits=(["0.1.0"]=deb19d0 ["0.2.0"]=1796417 ["0.3.0"]=a08eabb)
+declare -A commits=(["0.1.0"]=deb19d0 ["0.2.0"]=1796417 ["0.3.0"]=a08eabb ["0.4.0"]=9d2a7fe)
 may_build=true
 if [ "${1:-}" = --cached ]; then may_build=false; shift; fi
 version=${1:?usage: released.sh [--cached] VERSION}

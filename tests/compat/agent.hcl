@@ -33,6 +33,7 @@ client {
   disk_total_mb           = 100000
   disk_free_mb            = 100000
   gc_disk_usage_threshold = 100
+  insecure_registries     = ["127.0.0.1:24650"]
 
   host_volume "photos" {
     path = "TOP/photos"

@@ -21,6 +21,10 @@ from typing import Any, TypeVar
 PORT = 24646
 CGROUP = "steadcompat.slice"
 
+# The content and the name of the file in each volume.
+SECRET = 'pässword "1"\nline two'
+PHOTO = "naïve photo.txt"
+
 WAIT_SECONDS = 90
 
 T = TypeVar("T")
@@ -75,13 +79,22 @@ class Agent:
             raise CheckError(f"{path}: {status} {response}")
         return response
 
-    def cli(self, *words: str, stdin: str = "") -> str:
+    def cli(self, *words: str, stdin: str = "", statuses: tuple[int, ...] = (0,)) -> str:
         env = {name: value for name, value in os.environ.items() if not name.startswith(("NOMAD_", "STEAD_"))}
         env["STEAD_ADDR"] = f"unix://{self.top}/data/api.sock"
         done = subprocess.run([self.binary, *words], input=stdin, capture_output=True, encoding="utf-8", env=env, check=False)
-        if done.returncode != 0:
+        if done.returncode not in statuses:
             raise CheckError(f"{' '.join(words)}: exit status {done.returncode}: {done.stdout}{done.stderr}")
         return done.stdout
+
+    def photo(self, prefix: str) -> Path:
+        """Returns the fixture's file in the volume whose name starts with `prefix`."""
+
+        def host_path() -> Any:
+            ids = [volume["ID"] for volume in self.api("volumes?type=host") if volume["Name"].startswith(prefix)]
+            return self.api(f"volume/host/{ids[0]}")["HostPath"]
+
+        return Path(until(f"{prefix} is ready", host_path), PHOTO)
 
 
 def can_log_in(name: str, password: str) -> bool:
@@ -112,7 +125,7 @@ def running_agent(binary: Path, top: Path, archive: Path | None = None) -> Itera
         config = Path(__file__).with_name("agent.hcl").read_text(encoding="utf-8")
         (top / "agent.hcl").write_text(config.replace("TOP", str(top)), encoding="utf-8")
         if archive:
-            subprocess.run(["tar", "--xattrs", "--xattrs-include=*", "--numeric-owner", "-C", top, "-xpzf", archive], check=True)
+            subprocess.run(["tar", "--xattrs", "--xattrs-include=*", "--numeric-owner", "-C", top, "-xpf", archive], check=True)
             # Since 0.3.0, a node records the disk of its volumes, and this copy is on another one.
             (top / ".stead-new-disk").touch()
         undo.callback(kill_tasks)
@@ -131,15 +144,24 @@ def stop(process: subprocess.Popen[bytes]) -> None:
         process.kill()
 
 
-def kill_tasks() -> None:
-    """Kills the tasks and daemons in the fixture's cgroup, as a power cut would, and removes the cgroup."""
+def cgroups() -> list[Path]:
+    """Returns the fixture's cgroups, children first."""
     root = Path("/sys/fs/cgroup")
     tops = [*root.glob(CGROUP), *root.glob(f"*/{CGROUP}")]
-    groups = [Path(path) for top in tops for path, _, _ in os.walk(top, topdown=False)]
+    return [Path(path) for top in tops for path, _, _ in os.walk(top, topdown=False)]
+
+
+def task_pids() -> set[int]:
     pids: set[int] = set()
-    for group in groups:
+    for group in cgroups():
         with contextlib.suppress(OSError):
             pids.update(map(int, (group / "cgroup.procs").read_text().split()))
+    return pids
+
+
+def kill_tasks() -> None:
+    """Kills the tasks and daemons in the fixture's cgroup, as a power cut would, and removes the cgroup."""
+    groups, pids = cgroups(), task_pids()
     # Stopping all processes first keeps a shim from reacting to the exit of its task.
     for number in (signal.SIGSTOP, signal.SIGKILL):
         for pid in pids:

@@ -13,6 +13,8 @@ The release wrote the files in DIRECTORY. They never change, and every secret in
     apps.json       Command output for that state
     panel.tar.gz    Since 0.3.0: a stored project with versions and a backup, a git repository, a user and a trash entry
     panel.json      Command output for that state
+    changes.tar.xz  Since 0.4.0: apps with a history, which changes.py describes
+    changes.json    Command output for that state
 """
 
 import fcntl
@@ -28,15 +30,15 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from agent import Agent, CheckError, can_log_in, running_agent, until
+import changes
+from agent import PHOTO, SECRET, Agent, CheckError, can_log_in, running_agent, until
+from origins import serving_origins
 
 # The fixtures contain these paths. Backups skip volumes below /run, so the apps are elsewhere.
 DATA_TOP = Path("/run/compat")
 APPS_TOP = Path("/media")
 
-SECRET = 'pässword "1"\nline two'
 PASSWORD = "a made-up pässword"
-PHOTO = "naïve photo.txt"
 IMAGE_JOB = """job "later" {
   type = "batch"
   group "g" {
@@ -195,12 +197,7 @@ def check_panel(binary: Path, directory: Path, fixture: Any) -> Iterator[str]:
             return any(alloc["ClientStatus"] == "running" for alloc in agent.api(f"job/{job}/allocations"))
 
         def compare_file(prefix: str) -> Iterator[str]:
-            def host_path() -> Any:
-                ids = [volume["ID"] for volume in agent.api("volumes?type=host") if volume["Name"].startswith(prefix)]
-                return agent.api(f"volume/host/{ids[0]}")["HostPath"]
-
-            file = Path(until(f"{prefix} is ready", host_path), PHOTO)
-            return differences(SECRET, file.read_text(encoding="utf-8"), f"the file in {prefix}")
+            return differences(SECRET, agent.photo(prefix).read_text(encoding="utf-8"), f"the file in {prefix}")
 
         until("both projects run", lambda: is_running("notes") and is_running("site"))
         yield from compare_file("notes_files")
@@ -213,6 +210,18 @@ def check_panel(binary: Path, directory: Path, fixture: Any) -> Iterator[str]:
         yield from compare_file("gone_files")
         agent.cli("backup", "restore", "-yes", "-beside", "-volume", "notes_files")
         yield from compare_file("notes_files-restored")
+
+
+def check_changes(binary: Path, directory: Path, fixture: Any) -> Iterator[str]:
+    if not (directory / "changes.json").exists() or not can_run_images(fixture):
+        return
+    recorded = json.loads((directory / "changes.json").read_text(encoding="utf-8"))
+    with serving_origins(APPS_TOP), running_agent(binary, APPS_TOP, directory / "changes.tar.xz") as agent:
+        for app in ("diary", "vpn", "held"):
+            changes.process_of(app)
+        for words, output in recorded["json"]:
+            yield from differences(output, json.loads(agent.cli(*words)), " ".join(words))
+        yield from (f"expected that {claim}" for claim, holds in changes.claims(agent, recorded["before_loss"]) if not holds)
 
 
 def isolate() -> None:
@@ -233,7 +242,7 @@ def main() -> None:
     fixture = json.loads((directory / "answers.json").read_text(encoding="utf-8"))
     isolate()
     faults = []
-    for check in (check_data, check_snapshot, check_commands, check_apps, check_panel):
+    for check in (check_data, check_snapshot, check_commands, check_apps, check_panel, check_changes):
         try:
             for fault in check(binary, directory, fixture):
                 faults.append(f"{check.__name__}: {fault}")

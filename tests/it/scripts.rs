@@ -73,6 +73,13 @@ fn data_of_release_0_3_0_is_read() {
     check_release("0.3.0");
 }
 
+#[test]
+fn data_of_release_0_4_0_is_read() {
+    if ["git", "xz"].into_iter().all(require_program) {
+        check_release("0.4.0");
+    }
+}
+
 fn catalog(name: &str) {
     scenario(&format!("catalog/{name}"));
 }

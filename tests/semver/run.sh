@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 releases=()
-for release in a08eabb 1796417; do
+for release in 9d2a7fe a08eabb 1796417; do
   if git cat-file -e "$release^{commit}" 2>/dev/null; then
     releases+=("$release")
   else
