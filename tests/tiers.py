@@ -4,7 +4,7 @@
     tiers.py filter TIER [WORD…]    Reads nextest's list of tests as JSON, and prints a filterset.
     tiers.py checks TIER [WORD…]    Prints the commands to run after the tests, one per line.
     tiers.py programs|prebuilt      Prints the programs or the images that the default tier needs.
-    tiers.py areas SECONDS          Reads changed paths, and prints the affected areas that fit the time.
+    tiers.py areas SECONDS          Reads changed paths, and prints two lines: the affected areas that fit the time, and the others.
 
 TIER and WORD are the arguments of tests/run.sh.
 """
@@ -99,8 +99,8 @@ def affects(path: str, area: Area) -> bool:
     return has_test or path.startswith(tuple(area.paths))
 
 
-def affordable_areas(paths: list[str], seconds: int) -> list[str]:
-    """Returns the affected areas that fit into `seconds`, preferring those with the most changed files per second."""
+def affected_areas(paths: list[str], seconds: int) -> tuple[list[str], list[str]]:
+    """Returns those that fit into `seconds`, preferring the most changed files per second, and those that do not."""
     changes = {name: sum(affects(path, area) for path in paths) for name, area in AREAS.items()}
     chosen, left_out = [], []
     for name in sorted(filter(changes.__getitem__, AREAS), key=lambda name: -changes[name] / AREAS[name].seconds):
@@ -109,9 +109,7 @@ def affordable_areas(paths: list[str], seconds: int) -> list[str]:
             chosen.append(name)
         else:
             left_out.append(name)
-    print(f"affected areas that run: {' '.join(chosen) or 'none'}", file=sys.stderr)
-    print(f"affected areas left out for lack of time: {' '.join(left_out) or 'none'}", file=sys.stderr)
-    return chosen
+    return chosen, left_out
 
 
 def main() -> None:
@@ -126,7 +124,8 @@ def main() -> None:
         case ["programs" | "prebuilt" as key]:
             print(*CONFIG[key])
         case ["areas", seconds]:
-            print(*affordable_areas(sys.stdin.read().splitlines(), int(seconds)))
+            for names in affected_areas(sys.stdin.read().splitlines(), int(seconds)):
+                print(*names)
         case _:
             sys.exit(__doc__)
 
