@@ -87,11 +87,11 @@ if [ "$1" = build ]; then exit 0; fi
 
 # Each release takes a whole build, once.
 if [[ $* == full || "$* " == 'full'*' released '* ]]; then
-  for version in 0.3.0 0.2.0 0.1.0; do bash tests/released.sh $version || [ $? = 69 ] || failed+=("release $version"); done
+  for version in 0.4.0 0.3.0 0.2.0 0.1.0; do bash tests/released.sh $version || [ $? = 69 ] || failed+=("release $version"); done
 fi
 
 # BuildKit's build would use up the timeout of the first test that needs it. Without Go, those tests are skipped.
-if [[ $* == full || "$* " =~ ^full.*\ (builds|differential|git)\  ]]; then bash tests/programs.sh buildkitd >/dev/null || true; fi
+if [[ $* == full || "$* " =~ ^full.*\ (builds|differential|git|lived-in|lived-in-seeds)\  ]]; then bash tests/programs.sh buildkitd >/dev/null || true; fi
 
 python3 tests/tiers.py checks "$@" >"$work/checks"
 bash tests/leftovers.sh | sort >"$work/before"

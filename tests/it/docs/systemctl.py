@@ -24,6 +24,7 @@ MAIN_PID = Path("/run/main.pid")
 ENABLED = Path("/etc/stead.enabled")
 SUPERVISOR_PID = Path("/run/supervisor.pid")
 NOTIFY_SOCKET = Path("/run/notify.sock")
+SHUTDOWN = Path("/run/stopping")
 LOG = Path("/run/lab/host/agent.log")
 OTHER_UNITS = Path("/root/units")
 TIMEOUT_SECONDS = 90
@@ -134,7 +135,7 @@ def main() -> None:
         case ["show", "-p", "MainPID", "--value", "stead"]:
             print(MAIN_PID.read_text() if MAIN_PID.exists() else 0)
         case ["is-system-running"]:
-            print("running")
+            print("stopping" if SHUTDOWN.exists() else "running")
         case ["daemon-reload"] | ["stop", "stead-shutdown*.service"]:
             pass
         case other:

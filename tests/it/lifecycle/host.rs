@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
 use nix::sys::statvfs::statvfs;
-use stead_testkit::lab::{Namespace, eventually, succeed};
+use stead_testkit::lab::{Namespace, Switch, eventually, succeed};
 
 use super::records::entries;
 use super::world::until;
@@ -26,16 +27,20 @@ pub(super) enum Disk {
     Volumes,
     /// Is mounted inside a bind mount.
     Archive,
+    /// Holds the library of the lived-in server.
+    Media,
 }
 
 impl Disk {
-    pub(super) const ALL: [Self; 3] = [Self::Data, Self::Volumes, Self::Archive];
+    /// The disks of a host, unless its test chooses others.
+    pub(super) const DEFAULT: [Self; 3] = [Self::Data, Self::Volumes, Self::Archive];
 
     pub(super) fn mount_point(self) -> &'static str {
         match self {
             Self::Data => "/var/lib/stead",
             Self::Volumes => "/srv/volumes",
             Self::Archive => "/srv/photos/albums/archive",
+            Self::Media => "/mnt/media",
         }
     }
 }
@@ -53,13 +58,32 @@ pub(super) struct Host {
     pub(super) cgroup: String,
     dir: PathBuf,
     binary: PathBuf,
-    network: Namespace,
+    disks: &'static [Disk],
+    /// The network namespace of the next boot.
+    pub(super) network: Namespace,
     /// The `unshare` process of this boot.
     boot: Option<Child>,
 }
 
+/// Runs `test` on a thread with its own mounts, in the namespace of a switch for `<prefix>.0/24`.
+/// All hosts see the directory that it gets at the same path.
+pub(super) fn with_switch<T: Send>(
+    prefix: &'static str,
+    test: impl FnOnce(&Path, &Switch) -> T + Send,
+) -> T {
+    let scratch = tempfile::TempDir::with_prefix("stead-test-").unwrap();
+    let (dir, switch) = (scratch.path(), Switch::with_address(prefix));
+    switch.namespace.run(|| {
+        unshare(CloneFlags::CLONE_NEWNS).unwrap();
+        let none = None::<&str>;
+        mount(none, "/", none, MsFlags::MS_PRIVATE | MsFlags::MS_REC, none).unwrap();
+        format_disk(dir);
+        test(dir, &switch)
+    })
+}
+
 /// Mounts an empty disk on the new directory `path`.
-pub(super) fn format_disk(path: &Path) {
+fn format_disk(path: &Path) {
     fs::create_dir_all(path).unwrap();
     set_size(path, MsFlags::empty(), DISK_BYTES);
 }
@@ -81,10 +105,11 @@ impl Host {
         parent: &Path,
         binary: &Path,
         network: Namespace,
+        disks: &'static [Disk],
     ) -> Self {
         let cgroup = format!("{}-{name}.slice", parent.file_name().unwrap().display());
         let (dir, binary, faults) = (parent.join(name), binary.to_owned(), BTreeMap::new());
-        let mut host = Self { name, faults, cgroup, dir, binary, network, boot: None };
+        let mut host = Self { name, faults, cgroup, dir, binary, disks, network, boot: None };
         host.replace();
         host
     }
@@ -94,10 +119,11 @@ impl Host {
         self.power_off();
         self.faults.clear();
         format_disk(&self.dir);
-        for dir in ["/etc", "/var/lib"].into_iter().chain(Disk::ALL.map(Disk::mount_point)) {
+        let points = self.disks.iter().map(|it| it.mount_point());
+        for dir in ["/etc", "/mnt", "/srv", "/var/lib"].into_iter().chain(points) {
             fs::create_dir_all(self.dir.join(&dir[1..])).unwrap();
         }
-        for disk in Disk::ALL {
+        for &disk in self.disks {
             format_disk(&self.device(disk));
         }
         self.power_on();
@@ -150,8 +176,8 @@ impl Host {
         assert_eq!(line, "ready\n");
     }
 
-    fn mount_all(&self) {
-        for disk in Disk::ALL {
+    pub(super) fn mount_all(&self) {
+        for &disk in self.disks {
             self.mount(disk);
         }
     }
@@ -198,7 +224,7 @@ impl Host {
 
     /// Returns the files of the root disk that the other disks hide.
     pub(super) fn below_mount_points(&self) -> Vec<PathBuf> {
-        Disk::ALL.iter().flat_map(|it| entries(&self.dir.join(&it.mount_point()[1..]))).collect()
+        self.disks.iter().flat_map(|it| entries(&self.dir.join(&it.mount_point()[1..]))).collect()
     }
 
     fn log_path(&self) -> PathBuf {
@@ -227,7 +253,7 @@ impl Host {
         let on = |disk: Disk| {
             Some(self.device(disk).join(Path::new(path).strip_prefix(disk.mount_point()).ok()?))
         };
-        Disk::ALL.into_iter().find_map(on).unwrap_or_else(|| self.dir.join(&path[1..]))
+        self.disks.iter().copied().find_map(on).unwrap_or_else(|| self.dir.join(&path[1..]))
     }
 
     pub(super) fn device(&self, disk: Disk) -> PathBuf {

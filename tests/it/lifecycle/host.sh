@@ -16,7 +16,7 @@ cat /proc/sys/kernel/random/uuid >/run/boot_id
 mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 : >/run/stead-binary
 mount --bind "$3" /run/stead-binary
-for dir in /etc /srv /var/lib; do
+for dir in /etc /mnt /srv /var/lib; do
   mount --bind "$root$dir" $dir
 done
 # The parts of systemd that the agent uses for a shutdown and for a late disk, and those that an upgrade uses.

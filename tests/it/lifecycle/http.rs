@@ -10,19 +10,26 @@ pub(super) struct Response {
 
 /// Sends `request`, which is a method and a path. HTTP/1.0 avoids chunked bodies.
 pub(super) fn send(
-    mut stream: impl Read + Write,
+    stream: impl Read + Write,
     request: &str,
     media_type: &str,
     body: &[u8],
 ) -> io::Result<Response> {
-    let head = format!(
-        "{request} HTTP/1.0\r\nHost: localhost\r\nContent-Type: {media_type}\r\n\
-         Content-Length: {}\r\n\r\n",
-        body.len()
-    );
+    send_with(stream, request, &format!("Host: localhost\r\nContent-Type: {media_type}"), body)
+}
+
+/// Like [`send`]. CRLF separates the lines of `headers`.
+pub(super) fn send_with(
+    mut stream: impl Read + Write,
+    request: &str,
+    headers: &str,
+    body: &[u8],
+) -> io::Result<Response> {
+    let head = format!("{request} HTTP/1.0\r\n{headers}\r\nContent-Length: {}\r\n\r\n", body.len());
     stream.write_all(&[head.as_bytes(), body].concat())?;
     let text = io::read_to_string(stream)?;
     let (head, body) = text.split_once("\r\n\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
-    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
+    let status = head.split(' ').nth(1).and_then(|it| it.parse().ok());
+    let status = status.ok_or(io::ErrorKind::InvalidData)?;
     Ok(Response { status, head: head.to_owned(), body: body.to_owned() })
 }

@@ -1,21 +1,16 @@
 //! The images of the services, in a real registry. They share one layer, so an update pulls only a
 //! configuration.
 
-use std::net::TcpStream;
 use std::process::Command;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use serde_json::{Map, Value, json};
-use sha2::{Digest as _, Sha256};
 use stead_testkit::lab::succeed;
 
 use super::apps::{Kind, SERVICES, stores_of};
-use super::http;
+use super::registry::{publish, upload_layer};
 use crate::image::registry::Registry;
-
-const OCI: &str = "application/vnd.oci.image";
-const BINARY: &str = "application/octet-stream";
 
 /// The app, busybox, and `sqlite3` with its libraries.
 static LAYER: LazyLock<Vec<u8>> = LazyLock::new(|| {
@@ -50,8 +45,8 @@ impl Images {
     /// Starts a registry on `ip`, with a good image of each service.
     pub(super) fn start(ip: &str) -> Self {
         let registry = Registry::start_on(ip, None).unwrap();
-        let mut images = Self { registry, layer: Value::Null, builds: AtomicU32::new(0) };
-        images.layer = images.upload("layer.v1.tar", &LAYER);
+        let layer = upload_layer(&registry, &LAYER);
+        let images = Self { registry, layer, builds: AtomicU32::new(0) };
         for (service, _) in SERVICES {
             images.push(service, "good");
         }
@@ -70,36 +65,8 @@ impl Images {
         let volumes = stores_of(service).filter(|it| it.kind == Kind::Image);
         let volumes: Map<_, _> = volumes.map(|it| (it.target.to_owned(), json!({}))).collect();
         let build = format!("BUILD={build}");
-        let config = json!({
-            "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
-            "os": "linux",
-            "config": {"Env": ["PATH=/bin:/usr/bin", build], "Cmd": command, "Volumes": volumes},
-            "rootfs": {"type": "layers", "diff_ids": [self.layer["digest"]]},
-        });
-        let media_type = format!("{OCI}.manifest.v1+json");
-        let manifest = json!({
-            "schemaVersion": 2,
-            "mediaType": media_type,
-            "config": self.upload("config.v1+json", config.to_string().as_bytes()),
-            "layers": [self.layer],
-        });
-        let request = format!("PUT /v2/app/manifests/{service}");
-        self.send(&request, &media_type, manifest.to_string().as_bytes());
-    }
-
-    /// Uploads a blob, and returns its descriptor.
-    fn upload(&self, kind: &str, bytes: &[u8]) -> Value {
-        let digest = format!("sha256:{:x}", Sha256::digest(bytes));
-        let head = self.send("POST /v2/app/blobs/uploads/", BINARY, &[]);
-        let path = head.lines().find_map(|it| it.strip_prefix("Location: http://localhost"));
-        self.send(&format!("PUT {}&digest={digest}", path.unwrap()), BINARY, bytes);
-        json!({"mediaType": format!("{OCI}.{kind}"), "digest": digest, "size": bytes.len()})
-    }
-
-    fn send(&self, request: &str, media_type: &str, body: &[u8]) -> String {
-        let stream = TcpStream::connect(&self.registry.host).unwrap();
-        let response = http::send(stream, request, media_type, body).unwrap();
-        assert!(response.status < 300, "{request}: {}", response.body);
-        response.head
+        let config =
+            json!({"Env": ["PATH=/bin:/usr/bin", build], "Cmd": command, "Volumes": volumes});
+        publish(&self.registry, &format!("app:{service}"), &[&self.layer], &config);
     }
 }

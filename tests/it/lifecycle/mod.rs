@@ -1,5 +1,6 @@
 //! The lifecycle test: random sequences of operations and faults on a real cluster, whose apps write
-//! numbered records. docs/internals/testing.md describes its variables.
+//! numbered records. docs/internals/testing.md describes its variables. `lived_in` runs an owner's
+//! operations on the same hosts, with real programs.
 //!
 //! | To add | Change |
 //! |---|---|
@@ -21,6 +22,7 @@ mod host;
 mod http;
 mod images;
 mod late_disks;
+mod lived_in;
 mod model;
 mod network;
 mod observe;
@@ -28,6 +30,7 @@ mod outages;
 mod perform;
 mod projects;
 mod records;
+mod registry;
 mod run;
 mod sequence;
 mod sleep;

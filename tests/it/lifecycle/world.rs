@@ -6,13 +6,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use nix::mount::{MsFlags, mount};
-use nix::sched::{CloneFlags, unshare};
 use serde_json::Value;
-use stead_testkit::lab::{Namespace, Switch, TestCa};
+use stead_testkit::lab::{Namespace, TestCa};
 
 use super::access::FRIEND;
-use super::host::{Disk, Host, STEAD, format_disk};
+use super::host::{Disk, Host, STEAD, with_switch};
 use super::http::{self, Response};
 use super::images::Images;
 
@@ -66,19 +64,19 @@ pub(super) fn text(value: &Value) -> &str {
 impl World {
     /// Runs `test` on a thread with its own mounts and network, which end with it.
     pub(super) fn with(binary: &Path, test: impl FnOnce(&Self) + Send) {
-        let scratch = tempfile::TempDir::with_prefix("stead-test-").unwrap();
-        let (dir, switch) = (scratch.path(), Switch::with_address("10.0.0"));
-        switch.namespace.sh(&format!("ip addr add {FRIEND}/24 dev wire"));
-        switch.namespace.run(|| {
-            unshare(CloneFlags::CLONE_NEWNS).unwrap();
-            let none = None::<&str>;
-            mount(none, "/", none, MsFlags::MS_PRIVATE | MsFlags::MS_REC, none).unwrap();
-            format_disk(dir);
+        with_switch("10.0.0", |dir, switch| {
+            switch.namespace.sh(&format!("ip addr add {FRIEND}/24 dev wire"));
             let hosts = [0, 1].map(|index: u8| {
                 let network = Namespace::new();
                 switch.attach(&network, "eth0", index + 2);
                 network.sh("ip route add default via 10.0.0.1");
-                Mutex::new(Host::new(HOSTS[usize::from(index)], dir, binary, network))
+                Mutex::new(Host::new(
+                    HOSTS[usize::from(index)],
+                    dir,
+                    binary,
+                    network,
+                    &Disk::DEFAULT,
+                ))
             });
             let images = Images::start("10.0.0.1");
             let world = Self { hosts, images, dir: dir.into() };

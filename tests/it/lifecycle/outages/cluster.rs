@@ -8,13 +8,11 @@ use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use nix::mount::{MsFlags, mount};
-use nix::sched::{CloneFlags, unshare};
 use serde_json::Value;
-use stead_testkit::lab::{Namespace, Switch, TestCa, succeed};
+use stead_testkit::lab::{Namespace, TestCa, succeed};
 
 use crate::alerts::receiver::Receiver;
-use crate::lifecycle::host::{Disk, Host, STEAD, await_exit, format_disk};
+use crate::lifecycle::host::{Disk, Host, STEAD, await_exit, with_switch};
 use crate::lifecycle::records::entries;
 use crate::lifecycle::world::{items, text, until};
 use crate::lifecycle::{binary, http};
@@ -65,18 +63,13 @@ impl Cluster {
     /// Runs `test` on a thread with its own mounts and network. Each host has the image `archive`,
     /// and ext4 on the disks `ext4`.
     pub(super) fn with(archive: &Path, ext4: &[Disk], test: impl FnOnce(&Self) + Send) {
-        let scratch = tempfile::TempDir::with_prefix("stead-test-").unwrap();
-        let (dir, switch) = (scratch.path(), Switch::with_address("10.0.0"));
-        switch.namespace.run(|| {
-            unshare(CloneFlags::CLONE_NEWNS).unwrap();
-            let none = None::<&str>;
-            mount(none, "/", none, MsFlags::MS_PRIVATE | MsFlags::MS_REC, none).unwrap();
-            format_disk(dir);
+        with_switch("10.0.0", |dir, switch| {
             let hosts = [0, 1, 2].map(|index: u8| {
                 let network = Namespace::new();
                 switch.attach(&network, "eth0", index + 2);
                 network.sh("ip route add default via 10.0.0.1");
-                let mut host = Host::new(NAMES[usize::from(index)], dir, &binary(), network);
+                let mut host =
+                    Host::new(NAMES[usize::from(index)], dir, &binary(), network, &Disk::DEFAULT);
                 if !ext4.is_empty() {
                     host.format_ext4(ext4);
                 }
