@@ -1,6 +1,6 @@
 //! The audit of access: each route serves its audience and no other visitor.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpStream};
 
 use super::description::{App, Audience, Route};
@@ -65,9 +65,21 @@ fn admits(route: &Route, network: Network) -> bool {
         || (route.audience, network) == (Audience::Private, Network::Tailnet)
 }
 
+#[derive(Clone)]
+struct Leak {
+    app: String,
+    /// The domain or the port, and the visitor's network.
+    route: String,
+    address: SocketAddr,
+}
+
 /// Returns the apps that a visitor without a login must not get at `address`, but does.
-fn leaks(server: &Server, network: Network, address: SocketAddr) -> Vec<(String, String)> {
-    let (port, mut leaks) = (address.port(), Vec::new());
+fn leaks(server: &Server, network: Network, address: SocketAddr) -> Vec<Leak> {
+    let (port, mut leaks) = (address.port(), Vec::<Leak>::new());
+    let leak = |app, domain: Option<&str>| {
+        let route = domain.map_or_else(|| format!("port {port}"), str::to_owned);
+        Leak { app, route: format!("{route} ({network:?})"), address }
+    };
     let mut domains = vec![None];
     if INGRESS_PORTS.contains(&port) {
         let closed = routes(server).filter(|it| !admits(it.1, network));
@@ -80,17 +92,14 @@ fn leaks(server: &Server, network: Network, address: SocketAddr) -> Vec<(String,
                 && admits(route, network)
                 && (network == Network::Tailnet || route.port == Some(port))
         });
-        if !is_admitted && leaks.iter().all(|(app, _)| *app != page.app) {
-            leaks.push((
-                page.app,
-                format!("a stranger gets {} at {address}", domain.unwrap_or("the app")),
-            ));
+        if !is_admitted && leaks.iter().all(|it| it.app != page.app) {
+            leaks.push(leak(page.app, domain));
         }
     }
     let is_declared = INGRESS_PORTS.contains(&port)
         || routes(server).any(|(_, it)| it.port == Some(port) && admits(it, network));
     if network == Network::Public && !is_declared && leaks.is_empty() {
-        leaks.push((SERVER.into(), format!("{address} is open")));
+        leaks.push(leak(SERVER.into(), None));
     }
     leaks
 }
@@ -98,19 +107,17 @@ fn leaks(server: &Server, network: Network, address: SocketAddr) -> Vec<(String,
 /// Visits every open port of every host, from the internet and from the tailnet.
 pub(super) fn check(server: &Server) {
     let members = server.hosts.members().into_iter();
-    let found = in_parallel(
-        members.flat_map(|it| [(it, Network::Public), (it, Network::Tailnet)]),
-        |(host, network)| {
-            in_parallel(scan(server, host, network), |it| leaks(server, network, it)).concat()
-        },
-    );
-    let mut details = BTreeMap::<_, Vec<_>>::new();
-    for (app, detail) in found.concat() {
-        details.entry(app).or_default().push(detail);
-    }
-    for (app, details) in details {
-        if !std::mem::replace(&mut server.expected(&app).is_exposed, true) {
-            server.report(&app, Kind::Exposed, details.join("; "));
+    let targets = members.flat_map(|it| [(it, Network::Public), (it, Network::Tailnet)]);
+    let found = in_parallel(targets, |(host, network)| {
+        in_parallel(scan(server, host, network), |it| leaks(server, network, it)).concat()
+    });
+    for Leak { app, route, address } in found.concat() {
+        if server.expected(&app).leaks.insert(route.clone()) {
+            server.report(
+                &app,
+                Kind::Exposed,
+                format_args!("a stranger reaches {route} at {address}"),
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 #
 # The queries are `write=N`, `delete=N` and `read`, and apply to each kind of store in $STORES. The header X-App of a
 # success has the app's name, its version and the ID of its start. A version N-bad writes the row -N, as a migration
-# would, and exits. With $PGDATA, the container also runs PostgreSQL.
+# would, reports that to the monitor, and exits. With $PGDATA, the container also runs PostgreSQL.
 set -eu
 data=${DATA:-/data}
 
@@ -59,6 +59,7 @@ if [ -n "${PGDATA:-}" ]; then
 fi
 if [ -z "$addresses" ]; then
   query "write=-${VERSION%-bad}"
+  busybox wget -qO- "http://100.64.0.1:8001/$APP/$VERSION"
   exit 1
 fi
 

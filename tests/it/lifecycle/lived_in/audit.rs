@@ -9,7 +9,7 @@ use super::description::{App, State};
 use super::files::File;
 use super::findings::{Kind, SERVER, Stage};
 use super::rows::Difference;
-use super::server::{Server, in_parallel, lock, names};
+use super::server::{Server, in_parallel, lock};
 use super::visit::Page;
 use crate::lifecycle::records::entries;
 use crate::lifecycle::world::text;
@@ -103,15 +103,22 @@ fn code(server: &Server, app: &App) -> Result<(), String> {
 fn rows(server: &Server, app: &App) -> Result<(), String> {
     let mut stores = server.rows(app);
     let body = server.query(app, "read")?.body;
+    let mut instants = Vec::new();
     for (store, rows) in app.stores.iter().zip(stores.iter_mut()) {
         let found = body.lines().filter_map(|it| it.strip_prefix(&store.kind)?.trim().parse().ok());
-        let Difference { lost, kept } = rows.compare(&found.collect());
+        let found = found.collect();
+        instants.extend(rows.instant(&found));
+        let Difference { lost, kept } = rows.compare(&found);
         for (kind, numbers) in [(Kind::RowsLost, lost), (Kind::RowsKept, kept)] {
             if let Some(first) = numbers.first() {
                 let detail = format!("{} rows of {}, from {first} on", numbers.len(), store.name);
                 server.report(&app.name, kind, detail);
             }
         }
+    }
+    // One request can be between two stores.
+    if instants.windows(2).any(|it| it[0].abs_diff(it[1]) > 1) {
+        server.report(&app.name, Kind::Torn, format_args!("the stores keep {instants:?} rows"));
     }
     Ok(())
 }
@@ -151,8 +158,7 @@ pub(super) fn alerts(server: &Server) {
     let audited = std::mem::replace(&mut *lock(&server.audited_alerts), all.len());
     for alert in all[audited..].iter().filter(|it| it["State"] != "resolved") {
         let [event, title, detail] = ["Event", "Title", "Detail"].map(|it| text(&alert[it]));
-        let mut apps = server.apps.iter().map(|it| it.name.as_str());
-        let app = apps.find(|it| names(title, it)).unwrap_or(SERVER);
+        let app = server.subject(title);
         // An alert about a command that has failed, or about an app that is down, is true.
         let has_failed = lock(&server.findings).found.keys().any(|(place, kind)| {
             place.app == app && matches!(kind, Kind::ExitCode | Kind::Unreachable)

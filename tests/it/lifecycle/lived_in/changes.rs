@@ -61,7 +61,13 @@ pub(super) fn update_automatically(server: &Server, apps: Apps<'_>, release: Rel
             server.log(&alert);
             Output { code: code.map_or(-1, |it| it.1), text: alert.to_string() }
         });
-        server.expected(&app.name).keys = "";
+    });
+    // Further checks would race with the next operation.
+    server.at_once(Stage::Start, apps, |app| {
+        let expected = server.expected(&app.name);
+        server.images.push(app, &expected.tag, &expected.version);
+        drop(expected);
+        configure(server, app, "");
     });
 }
 
@@ -94,16 +100,23 @@ fn change(server: &Server, app: &App, release: Release, command: impl FnOnce() -
             format_args!("a failed update exits with {}", output.code),
         );
     }
-    // No acknowledged row may go. The migration must, if the result claims that, or if the service
-    // had to stop for its volume, so that no client could write after the snapshot.
-    let has_stopped = app.base.is_some() || app.own_stores().any(|it| it.kind != "postgres");
+    let report = format!("GET /{name}/{version}");
+    if server.monitor.requests().iter().all(|it| it.request != report) {
+        return server.report(name, Kind::Version, format_args!("{version} has never run"));
+    }
+    // No acknowledged row may go. The migration must leave the own stores if the result claims
+    // that, or if the service had to stop, so that no client could write after the snapshot.
+    let has_stopped = app.base.is_some()
+        || app.own_stores().any(|it| it.kind != "postgres")
+        || (server.expected(name).keys == AUTOMATIC
+            && app.routes.iter().all(|it| it.port.is_none()));
     let returns = (has_stopped && app.source != Source::Job)
         || output.text.contains("restored with its data");
     for (store, rows) in app.stores.iter().zip(server.rows(app).iter_mut()) {
-        let presence = if returns && store.scope == Scope::Own {
-            Presence::Forbidden
-        } else {
-            Presence::Optional
+        let presence = match store.scope {
+            Scope::Own if returns => Presence::Forbidden,
+            Scope::Own => Presence::Optional,
+            _ => Presence::Required,
         };
         rows.insert(-source::number(&version), span.clone(), presence);
     }

@@ -34,6 +34,10 @@ pub(super) enum Kind {
     RowsLost,
     /// A row has stayed although its store should have gone back.
     RowsKept,
+    /// The stores of an app have gone back to different instants.
+    Torn,
+    /// A successful backup lacks a store.
+    NotBackedUp,
     /// A file of the owner is missing, or has another content, owner or mode.
     Files,
     /// A visitor outside a route's audience gets the app.

@@ -51,11 +51,18 @@ impl Network {
     }
 }
 
-#[derive(Default)]
 pub(super) struct Output {
     pub(super) code: i32,
     /// Both streams.
     pub(super) text: String,
+}
+
+impl Output {
+    /// Returns the last lines, which have the cause of a failure.
+    pub(super) fn end(&self) -> String {
+        let lines: Vec<_> = self.text.lines().collect();
+        lines[lines.len().saturating_sub(3)..].join(" / ")
+    }
 }
 
 pub(super) struct Hosts {

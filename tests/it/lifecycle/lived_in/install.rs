@@ -21,6 +21,7 @@ pub(super) fn is_supported(apps: Apps<'_>) -> bool {
     let has_import = apps.iter().any(|it| it.source == Source::Import);
     crate::lifecycle::is_supported()
         && programs.into_iter().all(require_program)
+        && conda_program("restic").is_some()
         && (!has_import
             || (require_program("dockerd") && conda_program("docker-compose").is_some()))
 }

@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use super::access;
+use super::audit::{START_TIMEOUT, within};
 use super::changes::{configure, require_in_plan};
 use super::description::{Scope, State};
 use super::findings::{Kind, SERVER, Stage};
@@ -90,11 +92,15 @@ pub(super) fn move_server(server: &Server, apps: Apps<'_>) {
         hosts.members.write().unwrap().push(new);
         server.apps.iter().for_each(|it| server.may_restart(it, ""));
         // The manual's remedy for a move that has stopped is to repeat it.
-        let has_moved =
-            (0..3).any(|_| server.succeeded(SERVER, &server.run(&format!("{command} -yes"))));
+        let has_moved = (0..3).any(|_| {
+            let output = server.run(&format!("{command} -yes"));
+            server.succeeded(server.subject(&output.end()), &output)
+        });
         assert!(has_moved, "the server does not move");
+        access::check(server);
         let output = server.run(&format!("{command} -yes -retire"));
         assert!(output.code == 0, "the old host is not retired: {}", output.text);
+        access::check(server);
         hosts.cancel(old);
         may_restart_all(server);
         leave_unknown_stores(server, &plan);
@@ -147,8 +153,7 @@ pub(super) fn fail_over(server: &Server, apps: Apps<'_>) {
                 .for_each(|it| server.go_back(it, &uncopied, &uncopied, Presence::Optional));
             let output = server.run(&format!("stead job failover -yes {}", app.name));
             if server.succeeded(&app.name, &output)
-                && let Err(error) =
-                    super::audit::within(super::audit::START_TIMEOUT, || server.write(app))
+                && let Err(error) = within(START_TIMEOUT, || server.write(app))
             {
                 server.report(&app.name, Kind::Unreachable, error);
             }

@@ -19,6 +19,7 @@ mod images;
 mod install;
 mod machines;
 mod operations;
+mod repository;
 mod restores;
 mod rows;
 mod sequences;

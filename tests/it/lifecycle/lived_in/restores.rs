@@ -9,15 +9,20 @@ use super::changes::require_in_plan;
 use super::description::{App, Store};
 use super::findings::{Kind, SERVER, Stage};
 use super::install::route_flags;
+use super::repository;
 use super::rows::{Presence, Span};
 use super::server::{Apps, Server, timed};
 use super::source;
 
 pub(super) fn back_up(server: &Server, stage: Stage, apps: Apps<'_>) -> Span {
     server.stage(stage, apps, || {
+        let earlier = repository::snapshots(server);
         let (span, output) = timed(|| server.run("stead backup run"));
         if !server.succeeded(SERVER, &output) {
             server.expected(SERVER).alerts.insert("backup-failed");
+        } else if stage == Stage::Backup {
+            // The other backups are restored.
+            repository::check(server, &earlier);
         }
         span
     })

@@ -25,21 +25,26 @@ pub(super) struct Difference {
 }
 
 #[derive(Default)]
-pub(super) struct Rows(BTreeMap<i64, (Span, Presence)>);
+pub(super) struct Rows {
+    all: BTreeMap<i64, (Span, Presence)>,
+    /// The point to which the store has returned since the last comparison.
+    point: Option<Span>,
+}
 
 impl Rows {
     pub(super) fn insert(&mut self, number: i64, written: Span, presence: Presence) {
-        self.0.insert(number, (written, presence));
+        self.all.insert(number, (written, presence));
     }
 
     pub(super) fn set(&mut self, number: i64, presence: Presence) {
-        self.0.get_mut(&number).unwrap().1 = presence;
+        self.all.get_mut(&number).unwrap().1 = presence;
     }
 
     /// Records that `command` has returned the store to an instant within `point`. The rows that
     /// were certainly written in between become `later`.
     pub(super) fn go_back(&mut self, point: &Span, command: &Span, later: Presence) {
-        for (written, presence) in self.0.values_mut() {
+        self.point = Some(point.clone());
+        for (written, presence) in self.all.values_mut() {
             if written.end < point.start || written.start > command.end {
                 continue;
             }
@@ -48,10 +53,23 @@ impl Rows {
         }
     }
 
+    /// Returns the instant to which the store has returned, as the number of rows that it has from
+    /// within the point.
+    pub(super) fn instant(&self, found: &BTreeSet<i64>) -> Option<usize> {
+        let point = self.point.as_ref()?;
+        Some(
+            self.all
+                .iter()
+                .filter(|(number, row)| point.contains(&row.0.end) && found.contains(number))
+                .count(),
+        )
+    }
+
     /// Compares the store's rows, and expects exactly those from now on.
     pub(super) fn compare(&mut self, found: &BTreeSet<i64>) -> Difference {
+        self.point = None;
         let mut difference = Difference::default();
-        for (number, (_, presence)) in &mut self.0 {
+        for (number, (_, presence)) in &mut self.all {
             let exists = found.contains(number);
             match presence {
                 Presence::Required if !exists => difference.lost.push(*number),
@@ -77,6 +95,7 @@ fn a_return_excuses_only_the_rows_after_its_point() {
         rows.go_back(&(at(10)..at(15)), &(at(30)..at(35)), Presence::Forbidden);
         let found: BTreeSet<i64> = (0..5).filter(|it| mask >> it & 1 == 1).collect();
         let lost = [0, 4].into_iter().filter(|it| !found.contains(it)).collect();
+        assert_eq!(rows.instant(&found), Some(usize::from(found.contains(&1))));
         let kept = found.get(&2).copied().into_iter().collect();
         assert_eq!(rows.compare(&found), Difference { lost, kept });
         assert_eq!(rows.compare(&found), Difference::default());

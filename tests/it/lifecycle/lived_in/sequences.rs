@@ -4,7 +4,7 @@
 //! covers more as that list shrinks.
 
 use super::description::{App, DESCRIPTION};
-use super::findings::{KNOWN, Known, Stage};
+use super::findings::{KNOWN, Known, SERVER, Stage};
 use super::operations::{self, OPERATIONS, Operation};
 use super::server::{Server, lock};
 use super::{assert_findings, audit};
@@ -23,7 +23,9 @@ struct Step {
 
 fn generate(seed: u64, length: usize, known: &Known) -> (Vec<&'static App>, Vec<Step>) {
     let fails = |operation: &str, app: &App| {
-        known.iter().any(|(it, _)| it.operation == operation && it.app == app.name)
+        known
+            .iter()
+            .any(|(it, _)| it.operation == operation && [SERVER, &app.name].contains(&&*it.app))
     };
     // The follow-up is a part of every sequence.
     let mut pool: Vec<_> = DESCRIPTION.apps.values().collect();
@@ -72,6 +74,7 @@ fn run(server: &Server, steps: &[Step]) {
             operations::update(server, Stage::Prepare, apps);
         }
         (operation.perform)(server, apps);
+        audit::alerts(server);
     }
     operations::follow_up(server, &server.apps);
     audit::alerts(server);

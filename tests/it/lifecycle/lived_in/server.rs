@@ -22,7 +22,7 @@ use crate::alerts::receiver::Receiver;
 use crate::git::Daemon;
 use crate::lifecycle::host::with_switch;
 
-/// The interval of a client whose app may restart, and of the others.
+/// The interval of a client whose app the operation itself affects, and of the others.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 const BYSTANDER_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -46,7 +46,8 @@ pub(super) struct Expected {
     pub(super) last_update: Option<Update>,
     /// The events of the alerts that have a cause.
     pub(super) alerts: BTreeSet<&'static str>,
-    pub(super) is_exposed: bool,
+    /// The leaks that were reported, each as a network and a domain or a port.
+    pub(super) leaks: BTreeSet<String>,
     /// The app is out of the test, because a finding has left it unusable.
     pub(super) is_abandoned: bool,
 }
@@ -66,7 +67,7 @@ pub(super) struct Server {
     pub(super) alerts: Receiver,
     /// The number of alerts that were audited.
     pub(super) audited_alerts: Mutex<usize>,
-    /// Receives the reports of the periodic job.
+    /// Receives the reports of the periodic job and of the bad versions.
     pub(super) monitor: Receiver,
     /// Passes the apps' logins.
     pub(super) token: OnceLock<String>,
@@ -129,8 +130,7 @@ impl Server {
     }
 
     fn new(lab: &Path, binary: &Path, apps: Apps<'_>, images: Images) -> Self {
-        let listen =
-            |port| Receiver::on(TcpListener::bind(format!("{INTERNET}.1:{port}")).unwrap());
+        let listen = |address: &str| Receiver::on(TcpListener::bind(address).unwrap());
         let absent = || Mutex::new(Expected { state: State::Down, ..Expected::default() });
         let rows = |app: &App| Mutex::new(app.stores.iter().map(|_| Rows::default()).collect());
         let mut apps = apps.to_vec();
@@ -139,9 +139,9 @@ impl Server {
         Self {
             hosts: Hosts::new(lab, binary, &images.registry.host),
             images,
-            alerts: listen(8000),
+            alerts: listen(&format!("{INTERNET}.1:8000")),
             audited_alerts: Mutex::default(),
-            monitor: listen(8001),
+            monitor: listen("0.0.0.0:8001"),
             token: OnceLock::new(),
             started: Instant::now(),
             place: Mutex::default(),
@@ -217,11 +217,18 @@ impl Server {
     /// Reports a command that should have succeeded. Returns whether it has.
     pub(super) fn succeeded(&self, app: &str, output: &Output) -> bool {
         if output.code != 0 {
-            let lines: Vec<_> = output.text.lines().collect();
-            let end = lines[lines.len().saturating_sub(3)..].join(" / ");
-            self.report(app, Kind::ExitCode, format_args!("exit {}: {end}", output.code));
+            self.report(
+                app,
+                Kind::ExitCode,
+                format_args!("exit {}: {}", output.code, output.end()),
+            );
         }
         output.code == 0
+    }
+
+    /// Returns the first app that a message names, or else [`SERVER`].
+    pub(super) fn subject(&self, message: &str) -> &'static str {
+        self.apps.iter().map(|it| it.name.as_str()).find(|it| names(message, it)).unwrap_or(SERVER)
     }
 
     /// Permits a restart of the app, of its clients, and of the apps that `plan` names.
@@ -271,8 +278,9 @@ impl Server {
     fn keep_writing(&self, app: &App, is_over: &AtomicBool) {
         let mut last = Instant::now();
         while !is_over.load(Ordering::Relaxed) {
-            let is_due =
-                self.expected(&app.name).start_id.is_none() || last.elapsed() > BYSTANDER_INTERVAL;
+            let is_acting = lock(&self.place).stage == Stage::Act;
+            let is_target = is_acting && self.expected(&app.name).start_id.is_none();
+            let is_due = is_target || last.elapsed() > BYSTANDER_INTERVAL;
             if is_due && self.expected(&app.name).state.serves() {
                 last = Instant::now();
                 // A failed request promises nothing.
