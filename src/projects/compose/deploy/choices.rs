@@ -42,6 +42,9 @@ pub struct Choices {
     /// Omits the warning about a missing external network, which the caller creates later.
     #[doc(hidden)]
     pub assumes_networks: bool,
+    /// Has no effect. Release 0.4.0 has this field.
+    #[doc(hidden)]
+    pub has_record: bool,
     /// Numbers of replicas that override the files, by service.
     pub scale: BTreeMap<String, u32>,
     /// The treatment of services that are not in the files.
