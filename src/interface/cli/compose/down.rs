@@ -172,7 +172,16 @@ async fn remove_record(args: &Args, record: Record<'_>) -> Result<(), Failure> {
         Err(error) => return Err(error.into()),
     };
     if is_kept {
-        let kept = if forgets { "files and values" } else { "files, values and domains" };
+        // An agent of version 0.4.0 or earlier ignores the request.
+        let has_forgotten =
+            forgets && record.find().await?.is_none_or(|it| !is_exposed(&it.definition));
+        if forgets && !has_forgotten {
+            output::note(
+                "warning: the agent has kept the domains and public ports; hint: remove them with \
+                 -no-domain and -no-public at the next `up`",
+            );
+        }
+        let kept = if has_forgotten { "files and values" } else { "files, values and domains" };
         output::line(format!(
             "Kept the project's {kept}, which have no other copy; `stead \
              project start {0}` runs it again, and `stead project delete {0}` deletes it",
