@@ -1,4 +1,4 @@
-//! Names the routes that the running agent serves and this version refuses, before an upgrade.
+//! Names the domains that this version closes because of a Traefik router, before an upgrade.
 //!
 //! The agent may be of any release, so it only supplies its services. The ingress's own function
 //! builds the routes from them.
@@ -94,7 +94,8 @@ async fn sources(agent: &Socket, of_job: JobSources) -> anyhow::Result<Vec<Sourc
     Ok(sources)
 }
 
-/// Returns those of the `served` routes that have an error in this version.
+/// Returns those of the `served` routes that fail in this version only because of Traefik's tags
+/// beside them. Any other failure may be a fault of this version, and must undo the upgrade.
 fn closed(
     settings: &ExtendedSettings,
     sources: &[Source],
@@ -108,7 +109,14 @@ fn closed(
             job: route.job_id.clone(),
         }));
     }
-    let mut routes = stead_routes::extended_routes(settings, sources, &claims).base.info;
+    let build =
+        |sources: &[Source]| stead_routes::extended_routes(settings, sources, &claims).base.info;
+    let mut plain = sources.to_vec();
+    for source in &mut plain {
+        source.tags.retain(|it| !it.to_ascii_lowercase().starts_with("traefik."));
+    }
+    let (mut routes, alone) = (build(sources), build(&plain));
+    routes.retain(|new| alone.iter().any(|it| it.name == new.name && it.error.is_none()));
     routes.retain(|new| new.error.is_some() && served.iter().any(|old| old.name == new.name));
     routes
 }
