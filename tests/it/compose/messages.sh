@@ -16,3 +16,7 @@ done
 echo "services: {db: {$base}, web: {$base, depends_on: {db: {condition: service_healthy}}}}" >compose.yaml
 compose up >said 2>&1
 grep 'warning: .db. has no health check' said
+compose stop
+compose start
+compose exec -T web true
+compose run --rm -T web true

@@ -95,9 +95,7 @@ fn meets(container: &Container, condition: Condition) -> Result<bool, String> {
         (State::Exited | State::Restarting, _) => Err(format!("exited ({})", container.exit_code)),
         (State::Running, _) if must_exit => Ok(false),
         (State::Running, Some(Health::Unhealthy)) => Err("is unhealthy".to_owned()),
-        (State::Running, None) if condition == Condition::Healthy => {
-            Err("has no healthcheck configured".to_owned())
-        }
+        // As in `up`, a container without a check is healthy once it runs.
         (State::Running, health) => Ok(health != Some(Health::Starting)),
         (State::Created, _) if container.hold.is_none() && !container.failed => Ok(false),
         (State::Sleeping | State::Waking, _) => Ok(false),
