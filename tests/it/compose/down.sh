@@ -30,7 +30,10 @@ returns 0
 expose
 compose down
 mv compose.yaml moved
-compose -p demo down -volumes | grep 'files and values, which have no other copy'
+compose -p demo down -volumes -dry-run | grep 'Forgetting.*demo.localhost.*8081'
+compose -p demo down -volumes >said 2>&1
+grep 'files and values, which have no other copy' said
+grep 'are forgotten.*-public' said
 mv moved compose.yaml
 returns 0
 

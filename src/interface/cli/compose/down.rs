@@ -95,7 +95,11 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     let remover = Remover { client: &client, job: &job, files: &files, timeout: args.timeout };
     let (record, mut nodes) = (Record { client: &client, job: &job }, BTreeSet::new());
     let view = record.find().await?;
-    let forgets = view.as_ref().is_some_and(|it| args.forgets_exposure(it));
+    // With -volumes, the job is also deleted if all its services are named.
+    let names_all = stored
+        .as_ref()
+        .map_or(args.services.is_empty(), |it| deployed::services(it).all(|it| args.includes(it)));
+    let forgotten = view.as_ref().filter(|it| names_all && args.forgets_exposure(it));
     if let Some(stored) = &stored {
         let remembered = || deploy::remembered(&client, &job.namespace, &job.id);
         let last = remembered().await.map_err(failure)?;
@@ -108,12 +112,10 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         let left = remembered().await.map_err(failure)?.as_ref().and_then(deployed::exposure_flags);
         if let Some(flags) =
             last.as_ref().and_then(deployed::exposure_flags).filter(|it| left.as_ref() != Some(it))
-            && (forgets || view.is_none() || !args.services.is_empty())
+            && forgotten.is_none()
+            && (view.is_none() || !args.services.is_empty())
         {
-            output::note(format!(
-                "hint: its domains and public ports are forgotten; `stead compose up {flags}` \
-                 restores them"
-            ));
+            note_forgotten(&flags);
         }
     } else {
         output::line(format!("Project \"{}\" is not running", job.id));
@@ -123,13 +125,13 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         super::one_off::remove_all(&client, &job, &files).await?;
     }
     if files.is_dry_run() {
+        if let Some(view) = forgotten {
+            output::line(format!("Forgetting {}", stored_flags(view)));
+        }
         output::line("Nothing was changed, because of -dry-run");
         return Ok(0);
     }
-    // With -volumes, the job is also deleted if all its services are named.
-    let names_all =
-        stored.as_ref().is_some_and(|it| deployed::services(it).all(|it| args.includes(it)));
-    if args.services.is_empty() || (forgets && names_all) {
+    if args.services.is_empty() || forgotten.is_some() {
         remove_record(&args, record).await?;
     }
     let project = project.filter(|_| !files.is_named_only());
@@ -143,6 +145,19 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         note_unknown_volumes();
     }
     Ok(0)
+}
+
+/// Returns the flags of `up` that set the project's domains and public ports.
+fn stored_flags(View { definition, .. }: &View) -> String {
+    let domains = definition.domains.iter().map(|domain| format!("-domain {domain}"));
+    let public = definition.public.iter().map(|ports| format!("-public {ports}"));
+    domains.chain(public).collect::<Vec<_>>().join(" ")
+}
+
+fn note_forgotten(flags: &str) {
+    output::note(format!(
+        "hint: its domains and public ports are forgotten; `stead compose up {flags}` restores them"
+    ));
 }
 
 fn note_unknown_volumes() {
@@ -171,16 +186,18 @@ async fn remove_record(args: &Args, record: Record<'_>) -> Result<(), Failure> {
         }
         Err(error) => return Err(error.into()),
     };
+    // An agent of version 0.4.0 or earlier ignores the request.
+    let has_forgotten =
+        forgets && record.find().await?.is_none_or(|it| !is_exposed(&it.definition));
+    if let Some(view) = view.filter(|_| has_forgotten) {
+        note_forgotten(&stored_flags(&view));
+    } else if forgets {
+        output::note(
+            "warning: the agent has kept the domains and public ports; hint: remove them with \
+             -no-domain and -no-public at the next `up`",
+        );
+    }
     if is_kept {
-        // An agent of version 0.4.0 or earlier ignores the request.
-        let has_forgotten =
-            forgets && record.find().await?.is_none_or(|it| !is_exposed(&it.definition));
-        if forgets && !has_forgotten {
-            output::note(
-                "warning: the agent has kept the domains and public ports; hint: remove them with \
-                 -no-domain and -no-public at the next `up`",
-            );
-        }
         let kept = if has_forgotten { "files and values" } else { "files, values and domains" };
         output::line(format!(
             "Kept the project's {kept}, which have no other copy; `stead \
