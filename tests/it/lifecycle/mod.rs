@@ -50,7 +50,7 @@ use stead_testkit::{require_program, require_root};
 
 use crate::STEAD;
 
-/// Length of the sequences in the default tier.
+/// Length of the sequences of the fixed seeds.
 const SHORT: usize = 16;
 
 fn setting<T: FromStr>(name: &str) -> Option<T> {
