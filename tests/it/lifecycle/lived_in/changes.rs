@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::audit::within;
+use super::audit::{START_TIMEOUT, within};
 use super::description::{App, Scope, Source, State};
 use super::findings::{Kind, Stage};
 use super::hosts::Output;
@@ -13,7 +13,9 @@ use crate::lifecycle::world::text;
 
 const AUTOMATIC: &str = "  x-stead-auto-update: digest\n  x-stead-auto-update-interval: 1m\n";
 /// Covers the interval, and the updates of the other apps.
-const AUTOMATIC_TIMEOUT: Duration = Duration::from_mins(4);
+const AUTOMATIC_TIMEOUT: Duration = Duration::from_mins(3);
+/// A command can fail for another service before the new version has started.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 const FAILURE_ALERTS: [&str; 3] = ["crash-loop", "deployment-failed", "update-rolled-back"];
 const UPDATE_ALERTS: [&str; 2] = ["update-available", "update-applied"];
 
@@ -101,7 +103,18 @@ fn change(server: &Server, app: &App, release: Release, command: impl FnOnce() -
         );
     }
     let report = format!("GET /{name}/{version}");
-    if server.monitor.requests().iter().all(|it| it.request != report) {
+    let find_report =
+        || server.monitor.requests().into_iter().find(|it| it.request == report).ok_or(());
+    let has_run = within(REPORT_TIMEOUT, find_report).is_ok();
+    // As under Docker, `compose up` leaves a failed app without own data to its owner.
+    if output.text.contains("The change stays") {
+        if app.own_stores().next().is_some() {
+            server.report(name, Kind::Version, format_args!("{version} is not rolled back"));
+        }
+        let from = server.expected(name).version.clone();
+        revert(server, app, &from, &format!("stead app undo -yes {name}"));
+    }
+    if !has_run {
         return server.report(name, Kind::Version, format_args!("{version} has never run"));
     }
     // No acknowledged row may go. The migration must leave the own stores if the result claims
@@ -127,12 +140,17 @@ pub(super) fn undo(server: &Server, app: &App) {
     let name = &app.name;
     let Some(update) = server.expected(name).last_update.take() else { return };
     if app.source == Source::Job {
-        revert(server, app, &update, &format!("stead job revert {name} {}", update.job_version));
+        revert(
+            server,
+            app,
+            &update.from,
+            &format!("stead job revert {name} {}", update.job_version),
+        );
         return;
     }
     let plan = server.run(&format!("stead app undo -dry-run {name}")).text;
     let (span, is_done) =
-        timed(|| revert(server, app, &update, &format!("stead app undo -yes {name}")));
+        timed(|| revert(server, app, &update.from, &format!("stead app undo -yes {name}")));
     for store in app.own_stores().filter(|_| is_done) {
         server.go_back(store, &update.span, &span, Presence::Forbidden);
         require_in_plan(server, app, &plan, &store.name);
@@ -141,17 +159,17 @@ pub(super) fn undo(server: &Server, app: &App) {
 
 pub(super) fn undo_code(server: &Server, app: &App) {
     let Some(update) = server.expected(&app.name).last_update.take() else { return };
-    revert(server, app, &update, &format!("stead app undo -yes -keep-data {}", app.name));
+    revert(server, app, &update.from, &format!("stead app undo -yes -keep-data {}", app.name));
 }
 
-fn revert(server: &Server, app: &App, update: &Update, command: &str) -> bool {
+fn revert(server: &Server, app: &App, version: &str, command: &str) -> bool {
     server.may_restart(app, "");
     let output = server.run(command);
     let has_left_shared_data =
         output.code == 2 && app.stores.iter().any(|it| it.scope == Scope::Shared);
     let is_done = has_left_shared_data || server.succeeded(&app.name, &output);
     if is_done {
-        server.expected(&app.name).version.clone_from(&update.from);
+        server.expected(&app.name).version = version.into();
     }
     is_done
 }
@@ -172,7 +190,7 @@ pub(super) fn down_and_up(server: &Server, app: &App) {
     server.may_restart(app, "");
     server.succeeded(name, &server.run(&format!("cd {dir}; {down} {name}")));
     if !app.is_periodic()
-        && within(super::audit::START_TIMEOUT, || server.query(app, "").err().ok_or(())).is_err()
+        && within(START_TIMEOUT, || server.query(app, "").err().ok_or(())).is_err()
     {
         server.report(name, Kind::ExitCode, "the app still serves after its stop");
     }

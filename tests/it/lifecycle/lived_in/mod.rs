@@ -30,25 +30,22 @@ mod visit;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use description::{App, DESCRIPTION, Source, app};
+use description::{App, DESCRIPTION, app};
 use findings::{Findings, Kind, Place, Stage};
 use operations::Operation;
 use serde::de::DeserializeOwned;
-use server::{Apps, Server, lock};
+use server::{Apps, Server, in_parallel, lock};
 
 use super::{binary, setting};
 
 const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/lifecycle/lived_in");
+/// The limit for an operation on single apps. Its CPU time grows with the square of their number.
+const APPS_PER_SERVER: usize = 7;
 
 /// Reads the file at run time, so that an edit needs no build.
 fn read_toml<T: DeserializeOwned>(name: &str) -> T {
     let text = std::fs::read_to_string(Path::new(DIR).join(name)).unwrap();
     toml::from_str(&text).unwrap_or_else(|error| panic!("invalid {name}: {error}"))
-}
-
-fn with_linked(apps: Apps<'_>) -> Vec<&'static App> {
-    let names: BTreeSet<_> = apps.iter().flat_map(|it| it.group()).collect();
-    names.into_iter().map(app).collect()
 }
 
 /// Fails unless the findings are exactly the known failures of what has run.
@@ -68,32 +65,50 @@ fn perform(server: &Server, operation: &Operation, apps: Apps<'_>) {
     (operation.perform)(server, apps);
 }
 
-/// Runs one row of the table on a new server.
-///
-/// The other apps are there as bystanders, except those whose programs take long to install.
+/// Divides `apps` among servers, and keeps linked apps together.
+fn divide(apps: Apps<'_>, limit: usize) -> Vec<Vec<&'static App>> {
+    let mut servers: Vec<Vec<_>> = Vec::new();
+    for group in apps.iter().map(|it| it.group()).collect::<BTreeSet<_>>() {
+        let group = group.into_iter().map(app);
+        match servers.iter_mut().find(|it| it.len() + group.len() <= limit) {
+            Some(server) => server.extend(group),
+            None => servers.push(group.collect()),
+        }
+    }
+    servers
+}
+
+/// Runs one row of the table on new servers.
 fn assert_operation(operation: &Operation) {
     let chosen = setting::<String>("APPS").map(|it| it.split(',').map(app).collect::<Vec<_>>());
-    let is_light =
-        |it: &App| it.programs.is_empty() && it.source == Source::File && it.group().len() == 1;
-    let mut targets = chosen.clone().unwrap_or_else(|| DESCRIPTION.apps.values().collect());
-    targets.retain(|it| operation.applies_to(it));
-    if !stead_testkit::require(!targets.is_empty(), "applies to none of the chosen apps") {
+    // The apps that do not run are in every row, because no operation may start them.
+    let row = DESCRIPTION.apps.values().filter(|it| operation.applies_to(it) || !it.state.serves());
+    let apps = chosen.clone().unwrap_or_else(|| row.collect());
+    let is_target =
+        |app: &&App| operation.applies_to(app) && apps.iter().any(|it| it.name == app.name);
+    if !stead_testkit::require(apps.iter().any(is_target), "applies to none of the chosen apps") {
         return;
     }
-    let bystanders = chosen
-        .clone()
-        .unwrap_or_else(|| DESCRIPTION.apps.values().filter(|it| is_light(it)).collect());
-    let installed = with_linked(&[&targets[..], &bystanders].concat());
-    let mut findings = Server::with(&binary(), &installed, |server| {
-        perform(server, operation, &targets);
-        operations::follow_up(server, &targets);
-        audit::alerts(server);
+    let mut servers = divide(&apps, operation.applies.map_or(usize::MAX, |_| APPS_PER_SERVER));
+    servers.retain(|it| it.iter().any(is_target));
+    let results = in_parallel(servers, |installed| {
+        let targets: Vec<_> = installed.iter().copied().filter(is_target).collect();
+        Server::with(&binary(), &installed, |server| {
+            perform(server, operation, &targets);
+            operations::follow_up(server, &targets);
+            audit::alerts(server);
+        })
     });
-    if let (Some(findings), None) = (&mut findings, chosen) {
+    let mut all = Findings::default();
+    if chosen.is_none() && results.iter().all(Option::is_some) {
         let row = findings::KNOWN.iter().filter(|it| it.0.operation == operation.name);
-        findings.tested.extend(row.map(|it| it.0.clone()));
+        all.tested.extend(row.map(|it| it.0.clone()));
     }
-    assert_findings(findings);
+    for Findings { found, tested } in results.into_iter().flatten() {
+        all.found.extend(found);
+        all.tested.extend(tested);
+    }
+    assert_findings(Some(all));
 }
 
 /// Takes one small server through a rollback, a commit, a restore, a move and a failover.

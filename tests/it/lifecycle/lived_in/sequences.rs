@@ -31,7 +31,8 @@ fn generate(seed: u64, length: usize, known: &Known) -> (Vec<&'static App>, Vec<
     let mut pool: Vec<_> = DESCRIPTION.apps.values().collect();
     pool.retain(|it| !fails("good_update", it));
     let (mut rng, all) = (Rng::new(seed), OPERATIONS.iter().collect::<Vec<_>>());
-    let installed = super::with_linked(&[(); APP_COUNT].map(|()| rng.one_of(&pool)));
+    let installed =
+        super::divide(&[(); APP_COUNT].map(|()| rng.one_of(&pool)), usize::MAX).concat();
     let (mut steps, mut replaced, mut is_cluster) = (Vec::new(), 0, false);
     while steps.len() < length {
         let operation = rng.one_of(&all);

@@ -95,8 +95,11 @@ pub(super) fn in_parallel<T: Send, R: Send>(
     items: impl IntoIterator<Item = T>,
     work: impl Fn(T) -> R + Sync,
 ) -> Vec<R> {
+    // The thread's name identifies the test in panics and skips.
+    let named = || thread::Builder::new().name(thread::current().name().unwrap_or("lab").into());
     thread::scope(|scope| {
-        let threads: Vec<_> = items.into_iter().map(|it| scope.spawn(|| work(it))).collect();
+        let threads: Vec<_> =
+            items.into_iter().map(|it| named().spawn_scoped(scope, || work(it)).unwrap()).collect();
         threads.into_iter().map(|it| it.join().unwrap_or_else(|it| resume_unwind(it))).collect()
     })
 }
@@ -162,8 +165,9 @@ impl Server {
         lock(&self.rows[app.name.as_str()])
     }
 
+    /// Starts the line with the first app, which tells the servers of one test apart.
     pub(super) fn log(&self, text: impl Display) {
-        eprintln!("{:5.0} s  {text}", self.started.elapsed().as_secs_f32());
+        eprintln!("{:5.0} s  [{}] {text}", self.started.elapsed().as_secs_f32(), self.apps[0].name);
     }
 
     pub(super) fn report(&self, app: &str, kind: Kind, detail: impl Display) {
