@@ -73,7 +73,7 @@ pub(super) fn update_automatically(server: &Server, apps: Apps<'_>, release: Rel
     });
 }
 
-/// Runs the command that installs the published version, and records what must follow from it.
+/// Runs the command that installs the published version, and records its expected effects.
 fn change(server: &Server, app: &App, release: Release, command: impl FnOnce() -> Output) {
     let name = &app.name;
     let inspect = format!("stead job inspect {name} | jq -j .Job.Version");
@@ -202,7 +202,5 @@ pub(super) fn down_and_up(server: &Server, app: &App) {
     // `up` rightly fails for a service that does not become healthy.
     if app.state != State::Unhealthy {
         server.succeeded(name, &output);
-    } else {
-        server.expected(name).alerts.insert("deployment-failed");
     }
 }

@@ -129,7 +129,7 @@ fn leave(server: &Server, app: &App) {
     let script = match app.state {
         State::Running => return,
         State::Unhealthy => {
-            server.expected(name).alerts.insert("crash-loop");
+            server.expected(name).alerts.extend(["crash-loop", "deployment-failed"]);
             return succeed_eventually(
                 server,
                 &format!("stead compose -p {name} ps | grep unhealthy"),

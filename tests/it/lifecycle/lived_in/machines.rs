@@ -5,7 +5,7 @@ use std::time::Instant;
 use super::access;
 use super::audit::{START_TIMEOUT, within};
 use super::changes::{configure, require_in_plan};
-use super::description::{Scope, State};
+use super::description::Scope;
 use super::findings::{Kind, SERVER, Stage};
 use super::hosts::Network;
 use super::install::succeed_eventually;
@@ -19,11 +19,8 @@ const STANDBY: &str = "x-stead-standby: true\nx-stead-standby-interval: 5s\n";
 /// Permits a restart of every app, which also ends a sleep.
 fn may_restart_all(server: &Server) {
     for app in &server.apps {
-        let mut expected = server.expected(&app.name);
-        expected.start_id = None;
-        if expected.state == State::Asleep {
-            expected.state = State::Running;
-        }
+        server.may_restart(app, "");
+        server.may_wake(app);
     }
 }
 

@@ -48,7 +48,7 @@ fn read_toml<T: DeserializeOwned>(name: &str) -> T {
     toml::from_str(&text).unwrap_or_else(|error| panic!("invalid {name}: {error}"))
 }
 
-/// Fails unless the findings are exactly the known failures of what has run.
+/// Fails unless the findings are exactly the known failures of the tested pairs.
 fn assert_findings(findings: Option<Findings>) {
     let surprises = findings.unwrap_or_default().surprises(&findings::KNOWN);
     assert!(

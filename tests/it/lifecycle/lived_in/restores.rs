@@ -40,6 +40,7 @@ fn restore(
     server.may_restart(app, &plan);
     let (span, output) = timed(|| server.run(&format!("stead backup restore -yes {flags}")));
     server.succeeded(&app.name, &output).then_some(())?;
+    server.may_wake(app);
     for store in stores {
         server.go_back(store, backup, &span, Presence::Forbidden);
         require_in_plan(server, app, &plan, &store.name);

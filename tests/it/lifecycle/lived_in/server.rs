@@ -165,7 +165,7 @@ impl Server {
         lock(&self.rows[app.name.as_str()])
     }
 
-    /// Starts the line with the first app, which tells the servers of one test apart.
+    /// Starts the line with the first app, which identifies the server within its test.
     pub(super) fn log(&self, text: impl Display) {
         eprintln!("{:5.0} s  [{}] {text}", self.started.elapsed().as_secs_f32(), self.apps[0].name);
     }
@@ -242,6 +242,14 @@ impl Server {
             {
                 self.expected(&other.name).start_id = None;
             }
+        }
+    }
+
+    /// Permits the end of a sleep. The app's client then wakes it in any case.
+    pub(super) fn may_wake(&self, app: &App) {
+        let mut expected = self.expected(&app.name);
+        if expected.state == State::Asleep {
+            expected.state = State::Running;
         }
     }
 
