@@ -107,8 +107,10 @@ fn rows(server: &Server, app: &App) -> Result<(), String> {
     for (store, rows) in app.stores.iter().zip(stores.iter_mut()) {
         let found = body.lines().filter_map(|it| it.strip_prefix(&store.kind)?.trim().parse().ok());
         let found = found.collect();
-        instants.extend(rows.instant(&found));
+        let instant = rows.instant(&found);
         let Difference { lost, kept } = rows.compare(&found);
+        // A store that has not gone back at all is another finding.
+        instants.extend(instant.filter(|_| kept.is_empty()));
         for (kind, numbers) in [(Kind::RowsLost, lost), (Kind::RowsKept, kept)] {
             if let Some(first) = numbers.first() {
                 let detail = format!("{} rows of {}, from {first} on", numbers.len(), store.name);
