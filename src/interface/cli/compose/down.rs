@@ -67,6 +67,22 @@ impl Args {
         self.services.is_empty() || self.services.iter().any(|name| name == service)
     }
 
+    /// Fails if a named service is neither deployed nor in the files.
+    fn check_services(
+        &self,
+        stored: Option<&Job>,
+        project: Option<&Project>,
+    ) -> Result<(), Failure> {
+        let is_known = |name: &String| {
+            stored.into_iter().flat_map(deployed::services).any(|it| it == name)
+                || project.is_some_and(|it| it.service(name).is_some())
+        };
+        match self.services.iter().find(|name| !is_known(name)) {
+            Some(name) => Err(Failure::new(format!("no such service: {name}"))),
+            None => Ok(()),
+        }
+    }
+
     /// Whether the project loses domains or public ports together with its job.
     fn forgets_exposure(&self, View { definition, .. }: &View) -> bool {
         self.volumes && is_exposed(definition) && !keeps_exposure(definition)
@@ -80,13 +96,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     let job = files.job(connection)?;
     let stored = stack::read_job(&client, &job).await?;
     let project = files.load_quietly().map(|loaded| loaded.project);
-    let is_known = |name: &String| {
-        stored.iter().flat_map(deployed::services).any(|it| it == name)
-            || project.as_ref().is_some_and(|it| it.service(name).is_some())
-    };
-    if let Some(name) = args.services.iter().find(|name| !is_known(name)) {
-        return Err(Failure::new(format!("no such service: {name}")));
-    }
+    args.check_services(stored.as_ref(), project.as_ref())?;
     let mut volumes = volumes(&files, &job.id, stored.as_ref());
     if !args.services.is_empty() {
         let own = exclusive_volumes(&args, stored.as_ref());
