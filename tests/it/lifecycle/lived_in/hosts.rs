@@ -6,7 +6,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::RwLock;
+use std::sync::{PoisonError, RwLock};
 
 use stead_testkit::lab::{Namespace, succeed};
 
@@ -183,5 +183,13 @@ impl Hosts {
                 eprintln!("{name}: {line}");
             }
         }
+    }
+}
+
+impl Drop for Hosts {
+    /// Stops the newest host first, because a rebuilt host uses the cgroup of the lost one.
+    fn drop(&mut self) {
+        let all = self.all.get_mut().unwrap_or_else(PoisonError::into_inner);
+        while all.pop_last().is_some() {}
     }
 }

@@ -60,8 +60,6 @@ pub(super) fn rebuild(server: &Server, apps: Apps<'_>) {
         let (hosts, new) = (&server.hosts, server.hosts.rent());
         let (loss, ()) = timed(|| hosts.cancel(hosts.home()));
         hosts.members.write().unwrap().push(new);
-        // The restored configuration has the cgroup of the lost host.
-        hosts.must(new, &format!("mv /etc/stead/lab.hcl /etc/stead/lab{new}.hcl"));
         let command =
             format!("{STEAD} backup restore -all -key-file $lab/recovery-key $lab/backups");
         let plan = server.run(&format!("{command} -dry-run")).text;
