@@ -5,9 +5,12 @@
 
 cargo-semver-checks reads one crate, and reports an item that is re-exported from another crate as missing. In the merged
 crate, such a re-export is local. An item may therefore move between crates, and is still checked at its released path.
+
+A crate or module whose header declares it internal is left out, except for the items that others re-export.
 """
 
 import json
+import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -15,6 +18,7 @@ from typing import Any
 NAME = "workspace"
 # The keys whose value is the ID of an item or a list of such IDs.
 ID_KEYS = {"id", "items", "impls", "implementations", "variants", "fields", "tuple", "parent"}
+INTERNAL = re.compile(r"no\s+stable\s+API|This\s+crate\s+is\s+internal")
 
 # An item's kind and the path of its definition, which is the same in every crate's output.
 Definition = tuple[str, ...]
@@ -62,6 +66,10 @@ class Merger:
         item = self.crates[number]["index"].get(str(old))
         return bool(item and item["inner"]["impl"]["blanket_impl"])
 
+    def is_internal(self, number: int, old: int) -> bool:
+        item = self.crates[number]["index"].get(str(old))
+        return bool(item and "module" in item["inner"] and INTERNAL.search(item["docs"] or ""))
+
     def copy(self, number: int, value: Any, key: str = "") -> Any:
         """Copies JSON with new IDs. Omits documentation and blanket implementations, which no check reads."""
         if key == "docs":
@@ -73,13 +81,16 @@ class Merger:
         if isinstance(value, list):
             if key in ("impls", "implementations"):
                 value = [old for old in value if not self.is_blanket_impl(number, old)]
+            if key == "items":
+                value = [old for old in value if not self.is_internal(number, old)]
             return [self.copy(number, inner, key) for inner in value]
         if type(value) is int and key in ID_KEYS:
             return self.new_id(number, value)
         return self.new_crate_id(number, value) if key == "crate_id" else value
 
     def merge(self) -> Any:
-        modules = [self.new_id(number, crate["root"]) for number, crate in enumerate(self.crates)]
+        roots = [(number, crate["root"]) for number, crate in enumerate(self.crates)]
+        modules = [self.new_id(*root) for root in roots if not self.is_internal(*root)]
         # cargo-semver-checks needs this trait even if no item names it.
         for number, crate in enumerate(self.crates):
             for old, summary in crate["paths"].items():
