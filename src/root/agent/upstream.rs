@@ -100,6 +100,11 @@ impl Upstream for LocalUpstream {
     ) -> BoxFuture<'_, Result<DesiredAllocs, UpstreamError>> {
         let node = node.clone();
         async move {
+            // After a reboot, a follower's state still has the allocations that a failover has
+            // replaced. The client ignores later responses that are older than this one.
+            if let Some(leader) = self.leader().filter(|_| after == 0) {
+                return leader.desired(&node, after).await;
+            }
             let cursor = *self.cursor.lock().unwrap_or_else(PoisonError::into_inner);
             let was_empty = after > 0 && self.server.state().jobs().next().is_none();
             let NodeAllocs { index, cluster, allocs, seen: cursor, term } =

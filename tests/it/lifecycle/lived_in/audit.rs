@@ -8,6 +8,7 @@ use super::access;
 use super::description::{App, State};
 use super::files::File;
 use super::findings::{Kind, SERVER, Stage};
+use super::hosts::Number;
 use super::rows::Difference;
 use super::server::{Server, in_parallel, lock};
 use super::visit::Page;
@@ -137,15 +138,16 @@ fn files(server: &Server, app: &App) {
     });
 }
 
-fn has_no_process(server: &Server, app: &App, state: State) {
+pub(super) fn runs_on(server: &Server, app: &App, host: Number) -> bool {
     let variable = format!("APP={}", app.name);
-    let runs_on = |host: &_| {
-        let processes = entries(&server.hosts.with(*host, |it| it.inside("/proc")));
-        let mut environments =
-            processes.filter_map(|it| fs::read_to_string(it.join("environ")).ok());
-        environments.any(|all| all.split('\0').any(|it| it == variable))
-    };
-    let check = || server.hosts.members().into_iter().find(runs_on).map_or(Ok(()), Err);
+    let processes = entries(&server.hosts.with(host, |it| it.inside("/proc")));
+    let mut environments = processes.filter_map(|it| fs::read_to_string(it.join("environ")).ok());
+    environments.any(|all| all.split('\0').any(|it| it == variable))
+}
+
+fn has_no_process(server: &Server, app: &App, state: State) {
+    let runs = |host: &_| runs_on(server, app, *host);
+    let check = || server.hosts.members().into_iter().find(runs).map_or(Ok(()), Err);
     if within(DRAIN_TIMEOUT, check).is_err() {
         server.report(&app.name, Kind::Started, format_args!("the app runs, and was {state:?}"));
         server.expected(&app.name).state = State::Running;

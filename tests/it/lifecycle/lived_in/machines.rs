@@ -1,13 +1,13 @@
 //! The operations on whole hosts: restarts, a rebuild, a move, growth and a failover.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::access;
-use super::audit::{START_TIMEOUT, within};
+use super::audit::{START_TIMEOUT, runs_on, within};
 use super::changes::{configure, require_in_plan};
 use super::description::Scope;
 use super::findings::{Kind, SERVER, Stage};
-use super::hosts::Network;
+use super::hosts::{Network, Number};
 use super::install::succeed_eventually;
 use super::restores::{back_up, is_in_backup};
 use super::rows::Presence;
@@ -15,6 +15,10 @@ use super::server::{Apps, Server, names, timed};
 use crate::lifecycle::host::STEAD;
 
 const STANDBY: &str = "x-stead-standby: true\nx-stead-standby-interval: 5s\n";
+const REACH_ALL_NODES: &str = "for id in $(stead node status -quiet -verbose); do
+    stead operator api /v1/client/stats?node_id=$id | grep -q Uptime || exit 1; done";
+/// Time in which a node that has registered would start its old tasks.
+const STALE_START_TIME: Duration = Duration::from_secs(4);
 
 /// Permits a restart of every app, which also ends a sleep.
 fn may_restart_all(server: &Server) {
@@ -143,7 +147,7 @@ pub(super) fn fail_over(server: &Server, apps: Apps<'_>) {
         let uncopied = copied..Instant::now();
         server.expected(SERVER).alerts.extend(["node-lost", "placement-failed", "backup-missing"]);
         succeed_eventually(server, "stead node status | grep -w down");
-        for app in apps {
+        for app in &apps {
             app.own_stores()
                 .for_each(|it| server.go_back(it, &uncopied, &uncopied, Presence::Optional));
             let output = server.run(&format!("stead job failover -yes {}", app.name));
@@ -153,8 +157,29 @@ pub(super) fn fail_over(server: &Server, apps: Apps<'_>) {
                 server.report(&app.name, Kind::Unreachable, error);
             }
         }
-        hosts.power_on(home);
+        boot_with_stale_state(server, home, &apps);
         hosts.members.write().unwrap().insert(0, home);
+        // The others connect to it again after a delay.
+        succeed_eventually(server, REACH_ALL_NODES);
         may_restart_all(server);
     });
+}
+
+/// Boots a server whose node reaches the leader before the leader's log reaches the server. The
+/// `apps`, which have failed over, must not start on their old data.
+fn boot_with_stale_state(server: &Server, host: Number, apps: Apps<'_>) {
+    let (hosts, address) = (&server.hosts, Network::Tailnet.addresses(host)[0]);
+    let on_others =
+        |script: &str| hosts.members().iter().for_each(|it| drop(hosts.must(*it, script)));
+    on_others(&format!(
+        "nft add table ip lag; nft add chain ip lag out '{{ type filter hook output priority 0; }}'
+         nft add rule ip lag out ip daddr {address} tcp dport 4647 reject with tcp reset"
+    ));
+    hosts.power_on(host);
+    succeed_eventually(server, "stead node status | grep -cw ready | grep -x 3");
+    let started = || apps.iter().find(|it| runs_on(server, it, host)).ok_or(());
+    if let Ok(app) = within(STALE_START_TIME, started) {
+        server.report(&app.name, Kind::Started, "the app runs on the node that it has left");
+    }
+    on_others("nft delete table ip lag");
 }
