@@ -183,8 +183,10 @@ keys! {
     /// The volumes that the dump describes completely, and replaces in the backup.
     DUMP_COVERS_META = "stead_backup_dump_covers", dump_covers(task);
     /// Like `stead_backup_exclude`, for the snapshots of updates. Without this key, they omit the
-    /// entries of `stead_backup_exclude` and all data of a `live` task.
+    /// entries of `stead_backup_exclude`.
     SNAPSHOT_EXCLUDE_META = "stead_snapshot_exclude", snapshot_exclude(job, group, task);
+    /// The volumes and mount points that the snapshots of updates copy whatever their size.
+    SNAPSHOT_INCLUDE_META = "stead_snapshot_include", snapshot_include(job, group, task);
     /// `true`, `false`, or the name of the node that keeps the standby copy.
     STANDBY_META = "stead_standby", standby(job);
     /// The time between two standby copies.

@@ -5,15 +5,14 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use serde::Serialize;
 use stead_sys::sort::Order as _;
 
+use crate::cause::Cause;
 use crate::details::{Details, Document};
 use crate::error::unless_lost;
-use crate::manifest::{self, Item, MANIFEST_PATH, MANIFEST_TAG, Manifest, Status};
+use crate::manifest::{self, Item, LOST, MANIFEST_PATH, MANIFEST_TAG, Manifest, Status};
 use crate::repository::{LOST_TAG, REPLACES_TAG};
 use crate::spare::{self, Spare};
 use crate::{EngineError, Failure, Label, Session, Snapshot, images};
 
-/// Start of the reason of an item that was saved, and has lost files since.
-const LOST: &str = "lost to damage";
 const REPAIR_HINT: &str = "hint: run `stead backup repair`, and use restic only to read";
 const MAX_MANIFEST_BYTES: u64 = 16 << 20;
 /// Age in seconds from which a snapshot without a manifest cannot belong to a running backup.
@@ -231,7 +230,7 @@ pub(crate) async fn write(session: &mut Session, backup: &Document) -> Result<()
 }
 
 pub(crate) fn has_lost_files(item: &Item) -> bool {
-    item.status == Status::Failed && item.reason.starts_with(LOST)
+    item.status == Status::Failed && item.has_cause(Cause::Lost)
 }
 
 /// Returns whether the item was saved as a good copy, of which damage has left at least a part.

@@ -52,7 +52,8 @@ impl Details {
     pub fn excluded(&self, item: &Item) -> Vec<Directory> {
         let find = |path: &String| {
             let host_path = format!("{}/{path}", item.host_path);
-            self.place(&Item { host_path, ..item.clone() })?.own.clone()
+            let place = self.place(&Item { host_path, ..item.clone() })?;
+            Some(Directory { path: place.host_path.as_str().into(), ..place.own.clone()? })
         };
         item.excluded.iter().filter_map(find).collect()
     }
@@ -125,7 +126,8 @@ pub struct Place {
     /// The symlinks through which `host_path` leads, in the order of their resolution.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<Link>,
-    /// The item itself, if it is a directory.
+    /// The item itself, if it is a directory. It has the path at the end of the `links` if the node
+    /// has accepted those as it does for a mount.
     pub own: Option<Directory>,
     /// Describes a disk on which tasks have had data at this path, if it is not mounted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -136,6 +138,16 @@ pub struct Place {
     /// Always 0.
     #[serde(skip)]
     pub newly_excluded_bytes: u64,
+}
+
+impl Place {
+    /// Returns the `links` if no task can have made them. Nodes of 0.4.0 have not checked that.
+    #[doc(hidden)]
+    pub fn accepted_links(&self) -> &[Link] {
+        let is_accepted =
+            self.own.as_ref().is_some_and(|it| it.path.as_os_str() != &*self.host_path);
+        if is_accepted { &self.links } else { &[] }
+    }
 }
 
 /// A symlink on a node.

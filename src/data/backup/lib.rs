@@ -2,6 +2,8 @@
 
 mod browse;
 pub mod catalog;
+#[doc(hidden)]
+pub mod cause;
 mod compat;
 pub mod copies;
 pub mod damage;

@@ -11,6 +11,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::was_good;
+use crate::cause::Cause;
 
 /// Version of the manifest's format.
 pub const FORMAT: u32 = 1;
@@ -48,24 +49,16 @@ pub(crate) const AGENT_DIR: &str = "it is the agent's own directory";
 pub(crate) const SPECIAL_FILE: &str = "it is a socket or a device";
 pub(crate) const LINKED: &str = "it is a symlink within another volume, which has its data";
 pub(crate) const IN_MEMORY: &str = "it is on tmpfs";
+/// Start of the reason of an item whose data has disappeared.
+pub(crate) const MISSING: &str = "it is missing";
+/// The reason of a missing item whose end the owner has accepted.
+pub(crate) const ACCEPTED: &str = "excluded by `stead backup accept`";
+/// Start of the reason of an item that has lost files in the repository.
+pub(crate) const LOST: &str = "lost to damage";
 
-/// Returns whether the reason of a skipped item needs no action from the operator. Manifests and the
-/// API have only its text.
+/// Returns whether the reason of a skipped item needs no action from the operator.
 pub fn is_intended_skip(reason: &str) -> bool {
-    [
-        SYSTEM_PATH,
-        DUMPED,
-        EXCLUDED_BY,
-        TARGET,
-        AGENT_DIR,
-        SPECIAL_FILE,
-        IN_MEMORY,
-        RETIRED,
-        LINKED,
-        IDLE_NODE,
-    ]
-    .iter()
-    .any(|start| reason.starts_with(start))
+    Cause::of(reason).is_some_and(Cause::is_intended)
 }
 
 const BACKUP_TAG_PREFIX: &str = "backup:";
@@ -273,6 +266,23 @@ pub struct Item {
 }
 
 impl Item {
+    /// Returns the cause for which it was skipped or has failed.
+    #[doc(hidden)]
+    pub fn cause(&self) -> Option<Cause> {
+        Cause::of(&self.reason)
+    }
+
+    #[doc(hidden)]
+    pub fn has_cause(&self, cause: Cause) -> bool {
+        self.cause() == Some(cause)
+    }
+
+    /// Returns whether the owner has left it out.
+    #[doc(hidden)]
+    pub fn is_excluded(&self) -> bool {
+        self.cause().is_some_and(Cause::is_exclusion)
+    }
+
     /// Returns whether both items are copies of the same data.
     pub fn is_same(&self, other: &Self) -> bool {
         (self.kind, &self.node_name, &self.namespace, &self.name)
@@ -297,7 +307,7 @@ impl Item {
 
     /// Returns whether it is a job's data that is neither saved nor excluded.
     pub fn is_uncovered(&self) -> bool {
-        self.status == Status::Skipped && self.reason.starts_with(NOT_COVERED)
+        self.status == Status::Skipped && self.has_cause(Cause::NotCovered)
     }
 
     /// Returns whether it is a dump whose data the backup also has in volumes.
@@ -322,7 +332,7 @@ impl Item {
 
     /// Returns whether it only stands for the copy in an earlier backup.
     pub(crate) fn is_retired(&self) -> bool {
-        self.status == Status::Skipped && self.reason.starts_with(RETIRED)
+        self.status == Status::Skipped && self.has_cause(Cause::Retired)
     }
 
     /// Returns whether it was uploaded, but from another disk, with damage or not at one instant.
@@ -332,7 +342,7 @@ impl Item {
 
     /// Returns whether the item was skipped because its path does not exist.
     pub fn is_absent(&self) -> bool {
-        self.status == Status::Skipped && self.reason == ABSENT
+        self.status == Status::Skipped && self.has_cause(Cause::Absent)
     }
 
     /// Returns a description for messages, such as `volume data on node1`.

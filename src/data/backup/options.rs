@@ -8,6 +8,7 @@ use std::path::{Component, Path};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use stead_model::job_meta::SNAPSHOT_INCLUDE_META;
 pub use stead_model::job_meta::{
     BACKUP_META, DUMP_COVERS_META, DUMP_META, DUMP_TIMEOUT_META, EXCLUDE_META,
     SNAPSHOT_EXCLUDE_META,
@@ -68,11 +69,9 @@ impl Purpose {
         let mut options = TaskOptions::of(job, group, task);
         if self == Self::Snapshot {
             let levels = [&task.meta, &group.meta, &job.meta];
-            let is_live = std::mem::take(&mut options.mode) == Mode::Live;
+            options.mode = Mode::Consistent;
             if job_meta::snapshot_exclude(job, group, task).is_set() {
                 options.excludes = entries(job, &levels, SNAPSHOT_EXCLUDE_META);
-            } else if is_live {
-                options.excludes = vec![EVERYTHING.to_owned()];
             }
         }
         options
@@ -85,6 +84,14 @@ pub(crate) const EVERYTHING: &str = "/";
 /// Returns the entries of [`DUMP_COVERS_META`].
 pub(crate) fn dump_covers(job: &Job, task: &Task) -> Vec<String> {
     entries(job, &[&task.meta], DUMP_COVERS_META)
+}
+
+/// Returns whether a task wants a snapshot of the volume `name`, which it mounts at `target`, whatever
+/// its size.
+#[doc(hidden)]
+pub fn is_included(job: &Job, group: &TaskGroup, task: &Task, name: &str, target: &Path) -> bool {
+    let included = entries(job, &[&task.meta, &group.meta, &job.meta], SNAPSHOT_INCLUDE_META);
+    included.iter().any(|it| it == name || it == EVERYTHING || target.starts_with(it))
 }
 
 /// Combines the valid lists of names and paths under `key`.
@@ -161,13 +168,16 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 pub fn check_value(key: &str, value: &str) -> Result<(), String> {
     match key {
         BACKUP_META => parse_mode(value).map(drop),
-        EXCLUDE_META | DUMP_COVERS_META | SNAPSHOT_EXCLUDE_META => parse_excludes(value).map(drop),
+        EXCLUDE_META | DUMP_COVERS_META | SNAPSHOT_EXCLUDE_META | SNAPSHOT_INCLUDE_META => {
+            parse_excludes(value).map(drop)
+        }
         image_volume::META => job_meta::check(key, value).map_err(|it| format!("expected {it}")),
         DUMP_META => parse_command(value).map(drop),
         DUMP_TIMEOUT_META => parse_timeout(value).map(drop),
         _ => Err(format!(
             "expected one of the keys `{BACKUP_META}`, `{EXCLUDE_META}`, `{DUMP_META}`, \
-             `{DUMP_COVERS_META}`, `{DUMP_TIMEOUT_META}` and `{SNAPSHOT_EXCLUDE_META}`"
+             `{DUMP_COVERS_META}`, `{DUMP_TIMEOUT_META}`, `{SNAPSHOT_EXCLUDE_META}` and \
+             `{SNAPSHOT_INCLUDE_META}`"
         )),
     }
 }

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use jiff::civil::Date;
 use stead_view::BackupConfig;
 
-use crate::manifest::{IDLE_NODE, Item, Kind, Manifest, Status};
+use crate::cause::Cause;
+use crate::manifest::{Item, Kind, Manifest, Status};
 use crate::settings;
 
 /// Maps a date to its day, week or month.
@@ -59,7 +60,7 @@ fn last_copies<'a>(backups: &[&'a Manifest]) -> Vec<&'a Manifest> {
     let Some(newest) = backups.first() else { return Vec::new() };
     let is_lacking = |item: &&Item| {
         item.status == Status::Failed
-            || item.reason == IDLE_NODE
+            || item.has_cause(Cause::IdleNode)
             || item.is_absent()
             || item.is_uncovered()
             || item.is_retired()

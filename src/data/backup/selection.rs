@@ -9,7 +9,7 @@ use stead_sys::text::excerpt;
 use stead_view::RestoreRequest;
 
 use crate::copies;
-use crate::manifest::{self, EXCLUDED_BY, Item, JobRef, Kind, Manifest, Status};
+use crate::manifest::{self, Item, JobRef, Kind, Manifest, Status};
 
 const LIST_HINT: &str =
     "hint: `stead backup list` shows the backups, and with an ID their contents";
@@ -80,9 +80,7 @@ pub fn select<'a>(
         let older =
             newest.map(|(newest, failed)| copies::older_notice(&subject, backup, newest, failed));
         let is_data = |it: &&&Item| {
-            it.is_dumped
-                || it.reason.starts_with(EXCLUDED_BY)
-                || !manifest::is_intended_skip(&it.reason)
+            it.is_dumped || it.is_excluded() || !manifest::is_intended_skip(&it.reason)
         };
         let mut warnings: Vec<String> =
             older.into_iter().chain(omitted.iter().filter(is_data).map(omit)).collect();

@@ -74,8 +74,9 @@ impl View<'_> {
         })
     }
 
-    /// Returns the reason why the version has failed. It contains no output of a task.
-    fn failure(&self) -> Option<String> {
+    /// Returns the reason why the version has failed. It contains no output of a task. With
+    /// `has_grace`, only a task that has failed counts.
+    fn failure(&self, has_grace: bool) -> Option<String> {
         if self.job.stop {
             return Some("the job is stopped".to_owned());
         }
@@ -88,11 +89,14 @@ impl View<'_> {
                     None => format!("allocation {id} failed"),
                 });
             }
-            if alloc.deployment_status.as_ref().is_some_and(|it| it.healthy == Some(false)) {
+            if !has_grace
+                && alloc.deployment_status.as_ref().is_some_and(|it| it.healthy == Some(false))
+            {
                 return Some(format!("allocation {id} was unhealthy"));
             }
         }
-        let failed = self.deployment.filter(|it| it.status == DeploymentStatus::Failed);
+        let failed =
+            self.deployment.filter(|it| !has_grace && it.status == DeploymentStatus::Failed);
         failed.map(|deployment| format!("deployment {} failed", deployment.id.short()))
     }
 }
@@ -135,6 +139,8 @@ pub struct Observer {
     up: Option<(MonotonicTime, Restarts)>,
     /// The allocations after this index run new code, whose crash loop is a failure.
     pub(crate) new_since: Option<Index>,
+    /// Time from the start in which a health check may fail.
+    pub(crate) grace: Nanos,
     /// The time at which the first of them was seen to restart.
     failing: Option<MonotonicTime>,
 }
@@ -142,7 +148,8 @@ pub struct Observer {
 impl Observer {
     /// Starts an observation that requires the job to be up for `observe`.
     pub fn new(observe: Nanos, now: MonotonicTime) -> Self {
-        Self { observe, started: now, deployed: None, up: None, new_since: None, failing: None }
+        let (grace, new_since) = (Nanos::ZERO, None);
+        Self { observe, started: now, deployed: None, up: None, new_since, grace, failing: None }
     }
 
     /// Returns the reason for a failure if a task with new code keeps crashing.
@@ -163,7 +170,9 @@ impl Observer {
 
     /// Evaluates the job's current state.
     pub fn step(&mut self, view: &View<'_>, now: MonotonicTime) -> Verdict {
-        if let Some(reason) = view.failure().or_else(|| self.crash_loop(view, now)) {
+        let grace_ends = self.started.plus(self.grace);
+        let has_grace = now < grace_ends || (self.grace.0 > 0 && view.is_up());
+        if let Some(reason) = view.failure(has_grace).or_else(|| self.crash_loop(view, now)) {
             return Verdict::Failed(reason);
         }
         let deadline = if view.deployment.is_some_and(Deployment::is_active) {
@@ -173,7 +182,7 @@ impl Observer {
             let updates = view.job.task_groups.iter().filter_map(|group| group.update.as_ref());
             let longest = updates.map(|it| it.healthy_deadline).max().filter(|it| it.0 > 0);
             let deployed = *self.deployed.get_or_insert(now);
-            deployed.plus(longest.unwrap_or(DEFAULT_DEADLINE)).plus(self.observe)
+            deployed.plus(longest.unwrap_or(DEFAULT_DEADLINE)).max(grace_ends).plus(self.observe)
         };
         let restarts = |alloc: &Allocation| {
             (alloc.id.clone(), alloc.task_states.values().map(|task| task.restarts).sum::<u64>())

@@ -3,13 +3,14 @@
 use stead_alert::{Alert, Event, job_subject};
 use stead_api_client::v1;
 use stead_feature::Caller;
-use stead_plan::api::Status;
+use stead_plan::api::{Offer, Status};
 use stead_plan::risk::{Decision, Origin, Risk};
+use stead_plan::store::utc;
 use stead_project::UserApi;
 use stead_view::IngressStatus;
 
 use crate::journal::Journal;
-use crate::{Changes, Proposal};
+use crate::{Changes, Proposal, result};
 
 /// Reports the risks of a change whose author could not be asked.
 pub(crate) async fn of_risks(
@@ -62,15 +63,21 @@ pub(crate) async fn of_failure(cx: &Changes, journal: &Journal) {
     let name = &scope.job;
     let title = if journal.progress.status == Status::Abandoned {
         format!("{name} is stopped, because its change could not be rolled back")
+    } else if journal.progress.is_down {
+        format!("{name} is down after the rollback of its change")
     } else {
         format!("The change of {name} was rolled back")
     };
+    let action = match journal.progress.offer.filter(|_| journal.progress.is_down) {
+        Some(Offer { version, time }) => format!(
+            "The previous version fails on the data of the new one. An undo returns the data, and moves \
+             the writes since {} to the trash.\nRun {}.",
+            utc(time),
+            result::undo_command(journal, version)
+        ),
+        None => format!("Its history has the cause.\nRun `stead history {name}`."),
+    };
     let subject = format!("change of {}", job_subject(&scope.namespace, name));
-    let alert = Alert::new(
-        Event::DeploymentFailed,
-        &subject,
-        &title,
-        &format!("Its history has the cause.\nRun `stead history {name}`."),
-    );
+    let alert = Alert::new(Event::DeploymentFailed, &subject, &title, &action);
     cx.backups.engine.alerts().notify(alert, &format!("{} failed", journal.progress.id)).await;
 }

@@ -7,8 +7,9 @@ use std::time::Duration;
 use stead_backup::feature::node::{self as volumes, change as remote};
 use stead_feature::{Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
-use stead_model::{Job, Nanos, Node, NodeStatus, image_pin};
+use stead_model::{Job, Nanos, Node, NodeStatus};
 use stead_plan::point::Point;
+use stead_plan::store::{Effect, Omission, StoreLine};
 use stead_project::points;
 use stead_sys::cluster_clock;
 use stead_sys::error::Error;
@@ -16,7 +17,7 @@ use stead_view::TrashEntry;
 
 use crate::data::Volume;
 use crate::journal::{COPY_PREFIX, Data, JOURNALS, Journal, Scope};
-use crate::{Changes, node};
+use crate::{Changes, node, snapshot};
 
 /// Exists while a node may have a copy that its change has failed to move to the trash.
 pub const LEFTOVERS: &str = "updates/leftovers";
@@ -43,8 +44,8 @@ fn unavailable(name: &str) -> NodeApiError {
     Error::conflict(text).hint("see `stead trash list`, or use `stead backup restore`").into()
 }
 
-/// Adds the job's volumes to `data` that an undo takes from the `points`. Fails unless the
-/// data is complete.
+/// Adds the job's volumes to `data` that an undo takes from the `points`, and returns a line for each of
+/// its stores. Fails unless the trash has all the data of the points.
 pub(crate) async fn locate(
     cx: &Changes,
     store: &Store,
@@ -52,11 +53,9 @@ pub(crate) async fn locate(
     job: &Job,
     data: &mut Data,
     scope: &mut Scope,
-) -> NodeApiResult<()> {
-    let tasks = image_pin::tasks(job)
-        .map(|(group, task)| (group.name.clone(), task.name.clone()))
-        .collect();
-    let mut volumes = crate::data::written(cx, store, job, &scope.nodes, &tasks).await?;
+) -> NodeApiResult<Vec<StoreLine>> {
+    let mut volumes = crate::data::written(cx, store, job, &scope.nodes).await?;
+    let (mut lines, mut returned) = (Vec::new(), Vec::new());
     let (mut trash, mut staged) = (Vec::new(), Vec::new());
     for id in &scope.nodes {
         trash.extend(volumes::trash(&cx.backups, &node(store, id)?).await?);
@@ -76,28 +75,22 @@ pub(crate) async fn locate(
         }
         data.shared_names.extend(point.shared.clone());
         for name in point.volumes.values().flatten() {
-            if index > 0 && data.locked.iter().any(|it| it.name == *name) {
+            // A store goes back to the instant of the others, or not at all.
+            let is_omitted =
+                |it: &Point| it.left_out.contains_key(name) || it.shared.contains(name);
+            if index > 0
+                && (data.locked.iter().any(|it| it.name == *name)
+                    || points[..index].iter().any(is_omitted))
+            {
                 continue;
             }
             let entry = entry_of(&trash, point, name).cloned();
-            let is_it = |it: &Volume| match &entry {
-                Some(entry) => {
-                    it.node.as_str() == entry.node_id
-                        && std::path::Path::new(&entry.host_path).starts_with(&it.item.host_path)
-                }
-                None => it.item.name == *name || it.item.host_path == *name,
-            };
-            let best = volumes
-                .iter()
-                .enumerate()
-                .filter(|it| is_it(it.1))
-                .max_by_key(|it| it.1.item.host_path.len());
             let is_deleted = |it: &TrashEntry| {
                 node(store, &it.node_id.clone().into()).is_ok_and(|node| {
                     !it.volume_key.is_empty() && !node.host_volumes.contains_key(&it.volume_key)
                 })
             };
-            let volume = match (best.map(|it| it.0), &entry) {
+            let volume = match (position(&volumes, name, entry.as_ref()), &entry) {
                 (Some(at), _) => volumes.swap_remove(at),
                 // A restore also replaces files that the job only reads.
                 (None, Some(entry)) if is_deleted(entry) || (index == 0 && !entry.is_snapshot) => {
@@ -107,21 +100,56 @@ pub(crate) async fn locate(
                 (None, _) if index > 0 || entry.is_some() => continue,
                 (None, _) => return Err(unavailable(name)),
             };
-            if volume.other.is_some() || (entry.is_none() && !is_staged) {
+            if volume.other_user().is_some() || (entry.is_none() && !is_staged) {
                 return Err(unavailable(name));
             }
             if let Some(entry) = entry {
                 trash.retain(|it| it.id != entry.id);
                 data.entries.entry(volume.node.clone()).or_default().push(entry.id);
             }
-            data.add(scope, volume);
+            data.add_own(scope, &volume);
+            lines.push(StoreLine::new(volume.name(), Effect::Returns(point.time / 1_000_000_000)));
+            returned.push(volume.store.item.host_path);
         }
     }
     let wanted = points.iter().flat_map(|it| it.volumes.values().flatten()).next();
     if let Some(name) = wanted.filter(|_| data.own.is_empty() && !volumes.is_empty()) {
         return Err(unavailable(name));
     }
-    Ok(())
+    volumes.retain(|it| !it.store.within.iter().any(|outer| returned.contains(outer)));
+    lines.extend(staying(points, job, &volumes, data));
+    Ok(lines)
+}
+
+/// Returns the index of the innermost volume that has the data with this name and `entry`.
+fn position(volumes: &[Volume], name: &str, entry: Option<&TrashEntry>) -> Option<usize> {
+    let is_it = |it: &Volume| match entry {
+        Some(entry) => {
+            it.node.as_str() == entry.node_id
+                && std::path::Path::new(&entry.host_path).starts_with(&it.store.item.host_path)
+        }
+        None => it.name() == name || it.store.item.host_path == name,
+    };
+    let all = volumes.iter().enumerate();
+    let found = all.filter(|it| is_it(it.1) && !it.1.store.item.host_path.is_empty());
+    found.max_by_key(|it| it.1.store.item.host_path.len()).map(|it| it.0)
+}
+
+/// Adds the `volumes` that an undo leaves as they are to `data`, and returns their lines.
+fn staying(points: &[Point], job: &Job, volumes: &[Volume], data: &mut Data) -> Vec<StoreLine> {
+    let mut lines = Vec::new();
+    let unknown = snapshot::unknown(job).map(|name| (name, Omission::Unknown));
+    let others = volumes.iter().map(|it| (it.name().to_owned(), Omission::NoSnapshot));
+    for (name, default) in others.chain(unknown) {
+        let cause = if data.shared_names.contains(&name) {
+            Omission::Shared
+        } else {
+            let noted = points.iter().find_map(|it| it.left_out.get(&name).copied());
+            *data.left_out.entry(name.clone()).or_insert_with(|| noted.unwrap_or(default))
+        };
+        lines.push(StoreLine::new(&name, Effect::Stays(cause)));
+    }
+    lines
 }
 
 /// Stages the data of an undo, or most of a snapshot, while the tasks run.

@@ -1,35 +1,31 @@
-//! Selects the data that new code can change, and the groups that stop while it is replaced.
+//! The data of an app on its nodes, and the other apps that use it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::path::Path;
 
-use serde_json::json;
-use stead_backup::feature::node::change as remote;
-use stead_backup::local::uses;
-use stead_backup::manifest::{Item, JobRef, Status};
+use stead_backup::feature::node::change::{self as remote, Extent, Mount};
+use stead_backup::local::contents::Database;
+use stead_backup::local::uses::{self, Source};
+use stead_backup::manifest::{Item, JobRef};
 use stead_compose::convert::Options;
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
-use stead_model::update_policy::snapshot_tasks;
-use stead_model::{Job, NodeId, NodeStatus, job_meta, project};
+use stead_model::{Job, NodeId, NodeStatus, Task, TaskGroup, project};
 use stead_operation::LeasedVolume;
-use stead_plan::version::Version;
-use stead_sys::error::Error;
-use stead_sys::escape::ShellWord;
+use stead_plan::store::{Effect, StoreLine};
 use stead_view::TrashEntry;
 
-use crate::code::Tasks;
 use crate::journal::{Data, Scope};
 use crate::{Changes, node};
 
-/// Data that some groups can write.
+/// Data that a job can write.
 #[derive(Debug)]
 pub(crate) struct Volume {
     pub(crate) node: NodeId,
-    pub(crate) item: Item,
-    /// The groups of the job that use it.
-    users: BTreeSet<String>,
-    /// Another job that uses it, or a part of it.
-    pub(crate) other: Option<JobRef>,
+    pub(crate) store: remote::Store,
+    owner: JobRef,
+    /// Whether the job is periodic or parameterized. Its runs count as other jobs.
+    is_parent: bool,
 }
 
 impl Data {
@@ -37,24 +33,20 @@ impl Data {
         !self.own.is_empty() || !self.shared.is_empty()
     }
 
-    /// Adds a volume to the change of the job in `scope`.
-    pub(crate) fn add(&mut self, scope: &mut Scope, Volume { node, item, users, other }: Volume) {
-        if other.is_some() {
-            self.shared.entry(node).or_default().push(item.host_path);
-            self.shared_names.insert(item.name);
-            return;
-        }
-        self.own.entry(node).or_default().push(item.host_path.clone());
-        self.locked.insert(LeasedVolume { namespace: item.namespace, name: item.name });
-        scope.paths.insert(item.host_path);
-        scope.halted.extend(users);
+    /// Adds a volume that goes back with the job in `scope`.
+    pub(crate) fn add_own(&mut self, scope: &mut Scope, volume: &Volume) {
+        let Item { namespace, name, host_path, .. } = volume.store.item.clone();
+        self.own.entry(volume.node.clone()).or_default().push(host_path.clone());
+        self.locked.insert(LeasedVolume { namespace, name });
+        scope.paths.insert(host_path);
+        scope.halted.extend(volume.users().map(str::to_owned));
     }
-}
 
-/// Whether the definition of one of the `tasks` has a writable mount.
-pub(crate) fn is_declared(job: &Job, tasks: &Tasks) -> bool {
-    let mut groups = tasks.iter().filter_map(|(group, _)| job.group(group));
-    groups.any(|group| uses::declared(job, group, 0).iter().any(|it| it.writes))
+    pub(crate) fn add_shared(&mut self, volume: &Volume) {
+        let Item { name, host_path, .. } = volume.store.item.clone();
+        self.shared.entry(volume.node.clone()).or_default().push(host_path);
+        self.shared_names.insert(name);
+    }
 }
 
 /// Returns the nodes that have the data of a job.
@@ -78,172 +70,118 @@ pub(crate) fn nodes(store: &Store, job: &Job) -> BTreeSet<NodeId> {
     candidates.into_iter().find(|nodes| !nodes.is_empty()).unwrap_or_default()
 }
 
-/// Returns the `renewed` tasks that take a snapshot, with the services that they depend on or name
-/// as a host, directly or not. `values` has the text of each group's variables.
-pub(crate) fn reach(job: &Job, renewed: &Tasks, values: &BTreeMap<String, String>) -> Tasks {
-    let (owners, mut found) = (project::groups_by_task(job), Tasks::new());
-    let mut pending = Vec::from_iter(renewed.clone());
-    while let Some(names) = pending.pop() {
-        let Some((group, task)) = job.group(&names.0).and_then(|it| Some((it, it.task(&names.1)?)))
-        else {
-            continue;
-        };
-        if job_meta::update_snapshot(job, group, task).value() == Some(false)
-            || !found.insert(names)
-        {
-            continue;
-        }
-        let arguments = ["args", "command", "entrypoint"].map(|key| task.config.as_ref()?.get(key));
-        let text =
-            json!([task.env.values().collect::<Vec<_>>(), arguments, values.get(&group.name)])
-                .to_string();
-        let named =
-            owners.keys().copied().filter(|it| project::is_project(job) && names_host(&text, it));
-        let needed = project::dependencies(group, task).map(|it| it.task).chain(named);
-        pending.extend(needed.filter_map(|it| Some((owners.get(it)?.name.clone(), it.to_owned()))));
-    }
-    found
-}
-
-/// Whether `name` occurs as a word of its own, and not in a path or as the scheme of a URL.
-fn names_host(text: &str, name: &str) -> bool {
-    let is_inner = |c: char| c.is_alphanumeric() || "-_.".contains(c);
-    text.match_indices(name).any(|(at, _)| {
-        let (before, after) = (&text[..at], &text[at + name.len()..]);
-        !before.ends_with(is_inner)
-            && (!before.ends_with('/') || before.ends_with("//"))
-            && !after.starts_with(is_inner)
-            && !after.starts_with("://")
-    })
-}
-
-/// Returns the text of each group's values in the new version.
-pub(crate) fn values(stored: Option<Version>, after: &Version) -> BTreeMap<String, String> {
-    let mut all = stored.unwrap_or_default().variables;
-    all.extend(after.variables.clone());
-    let mut found = BTreeMap::<String, String>::new();
-    for (path, items) in all {
-        let text = found.entry(path.split('/').nth(3).unwrap_or_default().to_owned()).or_default();
-        text.extend(items.iter().flat_map(|it| it.0.values()).flat_map(|it| [it, " "]));
-    }
-    found
-}
-
-/// Returns the data that the `tasks` of `job` can write. The runs of a periodic or parameterized job
-/// count as other jobs.
+/// Returns the data that any task of `job` can write, in the stored version or in this one.
 pub(crate) async fn written(
     cx: &Changes,
     store: &Store,
     job: &Job,
     nodes: &BTreeSet<NodeId>,
-    tasks: &Tasks,
 ) -> NodeApiResult<Vec<Volume>> {
-    let (key, own, mut found) = (job.key(), uses::owner(job), Vec::<Volume>::new());
+    let mut found = Vec::new();
     for id in nodes {
-        for task in tasks {
-            let (jobs, tasks) = (std::slice::from_ref(job), std::slice::from_ref(task));
-            for written in
-                remote::written(&cx.backups, &node(store, id)?, jobs, &key, tasks).await?
-            {
-                if found
-                    .iter()
-                    .any(|it| it.node == *id && it.item.host_path == written.item.host_path)
-                {
-                    continue;
-                }
-                let (users, others): (Vec<_>, Vec<_>) =
-                    written.other_users.into_iter().partition(|it| it.0 == own);
-                let other = others.into_iter().map(|it| it.0).min_by_key(is_one_off);
-                found.push(Volume {
-                    node: id.clone(),
-                    item: written.item,
-                    users: users.into_iter().map(|it| it.1).chain([task.0.clone()]).collect(),
-                    other: other.or_else(|| job.is_parent().then(|| own.clone())),
-                });
-            }
-        }
+        let stores = remote::stores(&cx.backups, &node(store, id)?, job).await?;
+        found.extend(stores.into_iter().map(|it| Volume::new(id.clone(), it, job)));
     }
     Ok(found)
 }
 
-fn is_one_off(user: &JobRef) -> bool {
+/// Returns the sources of the writable mounts in the definition of a job.
+pub(crate) fn declared(job: &Job) -> Vec<Source> {
+    let all = job.task_groups.iter().flat_map(|group| uses::declared(job, group, 0));
+    all.filter(|it| it.writes).map(|it| it.source).collect()
+}
+
+pub(crate) fn is_one_off(user: &JobRef) -> bool {
     user.id.contains(project::ONE_OFF_INFIX)
 }
 
+/// Returns the task of `job` that has a mount.
+pub(crate) fn task_of<'a>(job: &'a Job, mount: &Mount) -> Option<(&'a TaskGroup, &'a Task)> {
+    let group = job.group(&mount.group)?;
+    Some((group, group.task(&mount.task)?))
+}
+
+/// Whether a task would be disturbed by a replacement of the data. One that only reads a parent is not.
+fn is_use(mount: &Mount) -> bool {
+    mount.writes || mount.extent != Extent::Parent
+}
+
 impl Volume {
+    pub(crate) fn new(node: NodeId, store: remote::Store, job: &Job) -> Self {
+        Self { node, store, owner: uses::owner(job), is_parent: job.is_parent() }
+    }
+
     /// Describes data in the trash that `job` cannot write now, such as a deleted volume.
     pub(crate) fn of_entry(entry: &TrashEntry, job: &Job) -> Self {
         let TrashEntry { name, namespace, host_path, node_id, .. } = entry.clone();
-        let users = job.task_groups.iter().map(|it| it.name.clone()).collect();
-        Self {
-            node: node_id.into(),
-            item: Item { name, namespace, host_path, ..Item::default() },
-            users,
-            other: None,
-        }
+        let mount = |group: &TaskGroup| Mount {
+            job: uses::owner(job),
+            group: group.name.clone(),
+            task: String::new(),
+            source: Source::Path(host_path.as_str().into()),
+            target: "".into(),
+            writes: true,
+            extent: Extent::Whole,
+            is_excluded: false,
+        };
+        let mounts = job.task_groups.iter().map(mount).collect();
+        let item = Item { name, namespace, host_path, ..Item::default() };
+        let store = remote::Store { item, mounts, ..remote::Store::default() };
+        Self { is_parent: false, ..Self::new(node_id.into(), store, job) }
     }
 
-    /// Fails if a rollback could not return the data.
-    pub(crate) fn check(&self) -> NodeApiResult<()> {
-        let Item { name, status, reason, .. } = &self.item;
-        if let Some(job) = self.other.as_ref().filter(|it| is_one_off(it)) {
-            let text = format!(
-                "a container of `compose run` uses {name}, so a rollback could not restore it"
-            );
-            let hint =
-                format!("wait until it exits, or run `stead job stop {}`", ShellWord(&job.id));
-            return Err(Error::conflict(text).hint(hint).into());
-        }
-        if *status == Status::Failed {
-            return Err(Error::conflict(format!("failed to copy {name}: {reason}")).into());
-        }
-        Ok(())
-    }
-}
-
-/// Selects the groups that stop for a snapshot: those that use the data, and end anyway. Other
-/// writers are only frozen, unless a task has asked to stop with its dependencies.
-pub(crate) fn select_stopped(scope: &mut Scope, job: &Job, renewed: &Tasks, stops_all: bool) {
-    if scope.halted.is_empty() {
-        return;
-    }
-    let ends = |name: &&String| scope.renewed.contains(*name) || job.group(name).is_none();
-    scope.stopped = scope.halted.iter().filter(ends).cloned().collect();
-    scope.halted.extend(scope.renewed.clone());
-    if stops_all || renewed.iter().any(|(group, task)| snapshot_tasks(job, group, task).len() > 1) {
-        scope.stopped.clone_from(&scope.halted);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_snapshot_includes_indirect_dependencies() {
-        let needs = [("web", "api"), ("api", "db"), ("db", "api"), ("cron", "db")];
-        let groups = needs.map(|(name, other)| {
-            let meta = json!({ "stead_depends_on": format!("{other}:started") });
-            json!({ "Name": name, "Tasks": [{ "Name": name, "Meta": meta }] })
-        });
-        for (value, expected) in [("true", "api db web"), ("false", "")] {
-            let job =
-                json!({ "Meta": { "stead_auto_update_snapshot": value }, "TaskGroups": groups });
-            let renewed = [("web".to_owned(), "web".to_owned())].into();
-            let found = reach(&serde_json::from_value(job).unwrap(), &renewed, &BTreeMap::new());
-            assert_eq!(found.into_iter().map(|it| it.1).collect::<Vec<_>>().join(" "), expected);
-        }
+    pub(crate) fn name(&self) -> &str {
+        &self.store.item.name
     }
 
-    #[test]
-    fn a_host_is_a_word_outside_paths() {
-        for text in
-            ["db", "postgres://app:secret@db/app", "tcp://db:5432", "psql -h db", "host=db port=1"]
-        {
-            assert!(names_host(text, "db"), "{text}");
-        }
-        for text in ["/var/db", "app.db", "db-2", "mariadb", "db://other", "db_name"] {
-            assert!(!names_host(text, "db"), "{text}");
+    pub(crate) fn database(&self) -> Option<Database> {
+        self.store.contents?.database
+    }
+
+    pub(crate) fn may_have_database(&self) -> bool {
+        self.store.contents.is_none_or(|it| it.database.is_some())
+    }
+
+    /// Returns the job's mounts that write all of it.
+    pub(crate) fn writers(&self) -> impl Iterator<Item = &Mount> {
+        let mounts = self.store.mounts.iter();
+        mounts.filter(|it| it.job == self.owner && it.writes && it.extent == Extent::Whole)
+    }
+
+    /// Returns the groups of the job that use it.
+    pub(crate) fn users(&self) -> impl Iterator<Item = &str> {
+        let own = self.store.mounts.iter().filter(|it| it.job == self.owner);
+        own.filter(|it| is_use(it)).map(|it| it.group.as_str())
+    }
+
+    /// Returns the mounts of other jobs.
+    pub(crate) fn foreign(&self) -> impl Iterator<Item = &Mount> {
+        self.store.mounts.iter().filter(|it| it.job != self.owner)
+    }
+
+    /// Returns another job that uses it, and a container of `compose run` only for lack of one.
+    pub(crate) fn other_user(&self) -> Option<&JobRef> {
+        let others = self.foreign().filter(|it| is_use(it)).map(|it| &it.job);
+        others.min_by_key(|it| is_one_off(it)).or_else(|| self.is_parent.then_some(&self.owner))
+    }
+
+    /// Whether another app uses it, or reads it as a part of a library. A backup tool or a file browser
+    /// also reads a parent of an app's volumes, its directory and its databases, which stay its own.
+    pub(crate) fn is_shared(&self, job: &Job) -> bool {
+        let Item { host_path, volume_key, namespace, .. } = &self.store.item;
+        let is_private = !volume_key.is_empty()
+            || !namespace.is_empty()
+            || self.database().is_some()
+            || project::directory(job).is_some_and(|it| Path::new(host_path).starts_with(it));
+        self.other_user().is_some() || (!is_private && self.foreign().next().is_some())
+    }
+
+    pub(crate) fn line(&self, effect: Effect) -> StoreLine {
+        let contents = self.store.contents;
+        StoreLine {
+            bytes: contents.map(|it| it.bytes),
+            is_larger: contents.is_some_and(|it| it.is_partial),
+            ..StoreLine::new(self.name(), effect)
         }
     }
 }

@@ -7,21 +7,17 @@ use stead_backup::feature::node as volumes;
 use stead_backup::trashed;
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
-use stead_model::reason::SHARED_OMITTED;
 use stead_plan::api::Status;
 use stead_plan::point::Point;
-use stead_plan::risk::Origin;
 use stead_project::{Record, points};
 use stead_view::TrashEntry;
 
-use crate::journal::{Data, Journal, Paths};
-use crate::{Changes, Proposal, alerts, copies, node};
+use crate::journal::{Journal, Paths};
+use crate::{Changes, Proposal, ahead, alerts, copies, node, result};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Attempts to reach a node, as after a restart. [`copies::retire_leftovers`] does the rest.
 const RETIRE_ATTEMPTS: u32 = 15;
-/// Number of volumes that a result names.
-const MAX_NAMED: usize = 4;
 
 /// The end of a copy.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,47 +26,6 @@ enum Fate {
     Trash,
     /// Like `Trash`, and no later snapshot may evict it.
     OnlyCopy,
-}
-
-fn named<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
-    let mut names: Vec<String> = names.into_iter().cloned().collect();
-    let more = names.drain(MAX_NAMED.min(names.len())..).count();
-    names.extend((more > 0).then(|| format!("and {more} more")));
-    names.join(", ")
-}
-
-/// Describes the parts that a rollback or an undo has restored and omitted.
-fn describe_return(journal: &Journal) -> String {
-    let Data { own, shared_names, omitted, .. } = &journal.data;
-    if journal.has_kept_data || (own.is_empty() && shared_names.is_empty() && omitted.is_empty()) {
-        return "the previous version was restored".to_owned();
-    }
-    let mut parts = vec![format!(
-        "the previous version was restored{}",
-        if own.is_empty() { "" } else { " with its data" }
-    )];
-    parts.extend(
-        (!shared_names.is_empty()).then(|| format!("{SHARED_OMITTED} ({})", named(shared_names))),
-    );
-    parts.extend(
-        (!omitted.is_empty())
-            .then(|| format!("but not the data without a snapshot ({})", named(omitted))),
-    );
-    parts.join(", ")
-}
-
-pub(crate) fn describe_rollback(journal: &Journal) -> String {
-    format!("{}; {}", journal.failure, describe_return(journal))
-}
-
-pub(crate) fn describe_abandonment(journal: &Journal, cause: &str) -> String {
-    let retry = match journal.scopes.first() {
-        Some(it) if journal.progress.origin != Origin::Update => {
-            format!("`stead undo -to {} {}`", it.point.version, it.job)
-        }
-        _ => "`stead job upgrade -rollback`, and then run `stead job start`".to_owned(),
-    };
-    format!("the job is stopped, because it could not be rolled back; retry with {retry}: {cause}")
 }
 
 pub(crate) async fn record(
@@ -85,12 +40,20 @@ pub(crate) async fn record(
         && journal.returned_at.is_none()
         && status != Status::Abandoned;
     if status == Status::Applied && journal.data.is_undo {
-        journal.progress.text = describe_return(&journal);
+        journal.progress.text = result::describe_return(&journal);
     }
+    // A rollback of the code leaves the snapshot for an undo, even if the caller wanted none.
+    let has_left_data = status == Status::RolledBack && journal.stay.is_some();
+    journal.no_trash &= !has_left_data;
+    let (time, is_replaced) = (journal.point_time(), stays && proposal.ahead.is_none());
+    let stays = stays || has_left_data;
     let entries = dispose(cx, store, &mut journal, stays).await;
     dispose_shared(cx, store, &mut journal, stays).await;
-    let Journal { scopes, data, progress, deployed_at, no_trash, .. } = &mut journal;
+    let Journal { scopes, data, progress, no_trash, .. } = &mut journal;
     for (scope, part) in scopes.iter_mut().zip(&proposal.parts) {
+        if is_replaced && (data.is_undo || !scope.renewed.is_empty()) {
+            ahead::conclude(store, scope).await?;
+        }
         let (key, point) = (scope.key(), &mut scope.point);
         if status == Status::Failed {
             let _guard = cx.projects.lock(&key).await;
@@ -98,7 +61,8 @@ pub(crate) async fn record(
         }
         *point = Point {
             operation: data.copy.clone(),
-            time: deployed_at.0.max(progress.started),
+            time,
+            left_out: data.left_out.clone(),
             shared: if data.is_undo { [].into() } else { data.shared_names.clone() },
             is_staged: status == Status::Abandoned,
             // The retry of a rollback replaces the data of the failed version.
@@ -132,7 +96,9 @@ pub(crate) async fn record(
             points::put(store, &key, &Point { images, has_failed: true, ..point.clone() }).await?;
         }
     }
-    if !proposal.is_unattended() && matches!(status, Status::RolledBack | Status::Abandoned) {
+    let is_failure = matches!(status, Status::RolledBack | Status::Abandoned);
+    // The source of an unattended change reports its failure, but does not know the way back.
+    if is_failure && (!proposal.is_unattended() || journal.progress.is_down) {
         alerts::of_failure(cx, &journal).await;
     }
     tracing::info!(change = journal.progress.id, ?status, "change finished");
@@ -170,6 +136,17 @@ async fn dispose(
     let notice = match entries.as_deref() {
         None => "A copy of the volumes stays on a node that does not respond".to_owned(),
         Some([]) => return entries,
+        // The result has the command already.
+        Some(_) if progress.status == Status::RolledBack && stays => return entries,
+        Some(_)
+            if let Some(point) =
+                journal.scopes.iter().map(|it| &it.point).find(|it| it.ahead.is_some()) =>
+        {
+            format!(
+                "It is in the trash for 7 days, during which {} returns to it",
+                result::undo_command(journal, point.version)
+            )
+        }
         Some(_) if stays => format!(
             "The previous data is in the trash for 7 days, during which `stead undo {job}` returns to it"
         ),

@@ -84,6 +84,11 @@ impl History {
         self.points.iter().filter(move |it| it.version >= version)
     }
 
+    /// Whether data has been kept from the end of a version.
+    pub(crate) fn has_point(&self, event: &Event) -> bool {
+        event.data_time.is_some() && self.points.iter().any(|it| Some(it.version) == event.version)
+    }
+
     /// Returns the time of a version's data, if the trash has all that later versions have changed.
     fn data_time(&self, event: &Event) -> Option<i64> {
         let (mut seen, mut time) = (BTreeSet::new(), None);

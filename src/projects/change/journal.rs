@@ -16,9 +16,10 @@ use stead_model::acl::MAINTENANCE_NAMESPACE;
 use stead_model::{Index, JobKey, Nanos, NodeId, Timestamp};
 use stead_operation::phases::UpdatePhase as Phase;
 use stead_operation::{Lease, LeasedVolume};
-use stead_plan::api::{Progress, Status};
+use stead_plan::api::{Offer, Progress, Status};
 use stead_plan::point::Point;
 use stead_plan::risk::Origin;
+use stead_plan::store::Omission;
 use stead_state::records::RECORD_TOPIC;
 use stead_state::{Table, Topic};
 use stead_sys::error::ErrorKind;
@@ -53,6 +54,12 @@ pub struct Scope {
     pub halted: BTreeSet<String>,
     /// Those that get the verdict. Empty for all.
     pub judged: BTreeSet<String>,
+    /// Those that were failing before, and that the change does not replace.
+    pub broken: BTreeSet<String>,
+    /// Those that were working before.
+    pub working: BTreeSet<String>,
+    /// Those of the new version that clients can reach. A rollback removes those that have started.
+    pub entrances: BTreeSet<String>,
     /// The nodes that run them.
     pub nodes: BTreeSet<NodeId>,
     /// The job's part of [`Data::own`].
@@ -61,6 +68,8 @@ pub struct Scope {
     pub deployed: Option<(Index, u64)>,
     /// The data of the replaced version. Its volumes are known at the end.
     pub point: Point,
+    /// The operation of the point from before `compose run` started the new code, if it did.
+    pub ahead: String,
 }
 
 impl Scope {
@@ -84,12 +93,25 @@ pub struct Data {
     pub shared: Paths,
     pub shared_copy: String,
     pub shared_names: BTreeSet<String>,
-    /// The names of the data that gets no copy.
+    /// The data that does not go back, apart from the shared, by name.
+    pub left_out: BTreeMap<String, Omission>,
+    /// Those of `left_out` that may have a database. No other data goes back without them.
     pub omitted: Vec<String>,
     /// The IDs of the trash entries that an undo puts in place.
     pub entries: Paths,
     /// Whether `own` is replaced, and not copied.
     pub is_undo: bool,
+}
+
+/// The reason for which a rollback returns only the code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stay {
+    /// Clients could reach a working service after the snapshot.
+    Clients,
+    /// See [`Data::omitted`].
+    Incomplete,
+    /// See [`Scope::ahead`].
+    Ahead,
 }
 
 /// The progress of one change.
@@ -104,6 +126,8 @@ pub struct Journal {
     pub data: Data,
     /// Time for which the healthy job is observed.
     pub observe: Nanos,
+    /// See [`stead_plan::api::Request::wait_seconds`].
+    pub grace: Nanos,
     /// Whether a failure of the new code leads to a rollback.
     pub rolls_back: bool,
     /// The index before the first change of a job.
@@ -113,8 +137,14 @@ pub struct Journal {
     pub failure: String,
     /// The index before the rollback's first change of a job.
     pub returned_at: Option<Index>,
-    /// Whether the rollback has left the data alone, because the new code never started.
+    /// Set by the plan, or else at the start of the rollback.
+    pub stay: Option<Stay>,
+    /// The undo that a rollback offers for [`Stay::Ahead`].
+    pub ahead: Option<Offer>,
+    /// Whether the rollback has left the data alone, for `stay` or because the new code never started.
     pub has_kept_data: bool,
+    /// Whether the new code still ran at its failure, and only its health check did not pass.
+    pub was_slow: bool,
     /// Whether the snapshot or the replaced data is deleted at the end.
     pub no_trash: bool,
 }
@@ -167,6 +197,16 @@ impl Journal {
     /// Whether another change may take over now. An image update keeps its lease instead.
     pub(crate) fn yields(&self) -> bool {
         self.progress.origin != Origin::Update && matches!(self.phase, Phase::Watch | Phase::Verify)
+    }
+
+    /// Returns the time of the snapshot, in Unix nanoseconds.
+    pub(crate) fn point_time(&self) -> i64 {
+        self.deployed_at.0.max(self.progress.started)
+    }
+
+    /// Whether only the verdict on the version that a rollback has put back is left.
+    pub fn is_verifying(&self) -> bool {
+        self.yields() && self.phase == Phase::Verify
     }
 
     /// Ends the change with a result.

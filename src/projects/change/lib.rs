@@ -3,12 +3,15 @@
 //! ```text
 //! routes ─▶ request, undo ─┐                  ┌─ a risk ──────▶ held
 //! git ─────────────────────┼─▶ Proposal ─▶ review ─ no new code ─▶ installed at once
-//! image updates ───────────┘   (code, data)   └─▶ journal ─▶ run (copies, verdict) ─▶ finish
+//! image updates, ahead ────┘ (code, snapshot, └─▶ journal ─▶ run (copies, verdict) ─▶ finish
+//!                                adoption)
 //! ```
 //!
 //! A source only proposes. It has no guard, rollback or health rule of its own.
 //! [`stead_operation::phases::UpdatePhase`] has the order of the phases.
 
+mod adoption;
+mod ahead;
 mod alerts;
 mod code;
 mod copies;
@@ -19,8 +22,10 @@ mod history;
 pub mod journal;
 mod propose;
 mod request;
+mod result;
 mod review;
 mod run;
+mod snapshot;
 mod undo;
 mod verdict;
 
@@ -28,5 +33,6 @@ pub use self::copies::LEFTOVERS;
 pub use self::feature::Changes;
 use self::feature::node;
 pub use self::propose::{Part, Proposal, Step, Steps};
+pub use self::result::describe_rollback;
 pub use self::run::{pause, resume};
 pub use self::verdict::is_held;

@@ -11,16 +11,17 @@ use stead_model::{Index, Job, JobKey, NodeId, Timestamp, job_meta};
 use stead_operation::Lease;
 use stead_operation::health::VERDICT_TIME;
 use stead_plan::api::{Plan, Started, Status};
-use stead_plan::point::Point;
+use stead_plan::point::{Image, Point};
 use stead_plan::risk::{self, Caution, Consent, Decision, Origin, Risk};
 use stead_plan::version::Version;
-use stead_project::{Record, draft};
+use stead_project::{Record, draft, points};
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 use stead_view::short_image;
 
 use crate::journal::{self, Journal};
-use crate::{Changes, alerts, review};
+use crate::review::{self, Reviewed};
+use crate::{Changes, alerts};
 
 const IDLE_TIMEOUT: Duration = Duration::from_hours(1);
 
@@ -116,6 +117,12 @@ pub struct Proposal {
     pub is_new_source: bool,
     /// Whether new code gets no verdict.
     pub keeps_failure: bool,
+    /// See [`stead_plan::api::Request::wait_seconds`].
+    pub wait_seconds: u32,
+    /// Whether a schedule has started this image update, so that no person follows it.
+    pub is_scheduled: bool,
+    /// See [`Point::ahead`]. The change then only takes a snapshot.
+    pub ahead: Option<Image>,
     /// Whether the snapshot or the replaced data is deleted at the end.
     pub no_trash: bool,
     /// The page of the web UI on which a held change is confirmed, such as `updates`.
@@ -143,6 +150,16 @@ impl Proposal {
     }
 }
 
+/// Adds the risks of new grants. A risk that is listed already gets the hint of its grant.
+fn add_grants(risks: &mut Vec<Risk>, grants: Vec<Risk>) {
+    for grant in grants {
+        match risks.iter_mut().find(|it| it.id() == grant.id()) {
+            Some(known) => known.hint = grant.hint,
+            None => risks.push(grant),
+        }
+    }
+}
+
 impl Changes {
     /// Gives a change in progress some time to end. The caller must not hold the project's lock.
     pub(crate) async fn await_turn(store: &Store, key: &JobKey) {
@@ -167,12 +184,12 @@ impl Changes {
 
     pub fn is_idle(store: &Store, key: &JobKey) -> bool {
         Lease::of_job(&store.0.state(), key).is_none()
-            && journal::running(store, key).unwrap_or_default().is_empty()
+            && journal::running(store, key).unwrap_or_default().iter().all(Journal::is_verifying)
     }
 
     /// Returns the plan of a proposal, and changes nothing.
     pub(crate) async fn plan(&self, store: &Store, mut proposal: Proposal) -> NodeApiResult<Plan> {
-        Ok(Box::pin(review::review(self, store, &mut proposal)).await?.0)
+        Ok(Box::pin(review::review(self, store, &mut proposal)).await?.plan)
     }
 
     /// Starts a change, unless it is held. The caller holds the lock of a project, and passes its
@@ -192,16 +209,12 @@ impl Changes {
                 return Err(fail(ErrorKind::Conflict, text));
             }
         }
-        let (mut plan, mut journal) = Box::pin(review::review(self, store, &mut proposal)).await?;
+        let Reviewed { mut plan, mut journal, has_second_server, stray_files, has_failed } =
+            Box::pin(review::review(self, store, &mut proposal)).await?;
         let grants = proposal.new_grants();
         // An earlier commit could have turned holding off.
-        let must_hold = (!grants.is_empty()).then_some(true);
-        for grant in grants {
-            match plan.risks.iter_mut().find(|it| it.id() == grant.id()) {
-                Some(known) => known.hint = grant.hint,
-                None => plan.risks.push(grant),
-            }
-        }
+        let must_hold = (!grants.is_empty() || has_second_server).then_some(true);
+        add_grants(&mut plan.risks, grants);
         let running = proposal.parts.iter().filter_map(|it| it.before.as_ref());
         let caution = Caution {
             keeps_access: running.clone().any(|it| it.keeps_access),
@@ -220,6 +233,17 @@ impl Changes {
             journal.conclude(Status::Held, texts.join("\n"));
             return Ok(Started { plan, progress: journal.progress });
         }
+        // `job upgrade -rollback` shows no risks.
+        let is_confirmed = proposal.consent != Consent::Absent
+            && (proposal.origin != Origin::Update || proposal.points.is_empty());
+        for (key, ids) in stray_files.iter().filter(|_| is_confirmed) {
+            points::confirm(store, key, ids).await?;
+        }
+        if proposal.ahead.is_some() && !journal.data.exists() {
+            journal.progress.id.clear();
+            journal.conclude(Status::Applied, "");
+            return Ok(Started { plan, progress: journal.progress });
+        }
         for (part, scope) in proposal.parts.iter_mut().zip(&journal.scopes) {
             if matches!(proposal.origin, Origin::Up | Origin::Edit) {
                 part.after.note = part.describe();
@@ -230,6 +254,9 @@ impl Changes {
             crate::code::keep_images(self, store, &before.images, scope).await;
             if let Some(record) = record.as_deref_mut().filter(|_| before.definition.is_some()) {
                 record.note_images(&before.images).await?;
+                if has_failed {
+                    record.note_current_failure().await?;
+                }
             }
         }
         match (record, proposal.parts.as_slice()) {

@@ -45,6 +45,7 @@ async fn proposal(
         parts: vec![Part::new(record, version, index)?],
         points,
         keeps_failure: request.keeps_failure,
+        wait_seconds: request.wait_seconds,
         page: format!("projects/{}@{}", session.key.id, session.key.namespace),
         ..Proposal::default()
     };
@@ -52,9 +53,12 @@ async fn proposal(
 }
 
 /// Completes the plan of a request with that of its proposal.
-fn merged(mut own: Plan, Plan { risks, new_code, data, restarts, .. }: Plan) -> Plan {
+fn merged(
+    mut own: Plan,
+    Plan { risks, new_code, data, stores, restarts, broken, .. }: Plan,
+) -> Plan {
     own.restarts.extend(restarts);
-    Plan { risks, new_code, data, ..own }
+    Plan { risks, new_code, data, stores, broken, ..own }
 }
 
 /// Describes an edit for the history, without a value.

@@ -2,39 +2,55 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use stead_backup::feature::node::change as remote;
+use stead_backup::feature::node::change::{self as remote, MAX_STRAY_FILES};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::container::{self, CREATE_META, Container, Health, State};
 use stead_model::fault::STEADY_TIME;
 use stead_model::update_policy::Policy;
-use stead_model::{Job, Nanos, image_pin, job_meta, project};
+use stead_model::{Job, JobKey, Nanos, image_pin, job_meta, project};
 use stead_operation::feature::jobs::Groups;
-use stead_plan::api::{Plan, Progress};
+use stead_plan::api::{Offer, Plan, Progress};
+use stead_plan::clients::{self, Entrance};
 use stead_plan::compare::{self, Facts};
 use stead_plan::point::{Image, Point};
-use stead_plan::risk::{Kind, Origin, Risk};
+use stead_plan::risk::{Kind, Origin};
 use stead_plan::version::Version;
-use stead_project::{Record, draft};
+use stead_project::{Record, points};
 use stead_server::gate::Gate;
 use stead_sys::clock;
-use stead_sys::error::split_hint;
 
 use crate::code::{self, NODE_TIMEOUT, Tasks};
-use crate::journal::{COPY_PREFIX, Data, Journal, Scope};
-use crate::{Changes, Part, Proposal, copies, data, node};
+use crate::data::{self, Volume};
+use crate::journal::{COPY_PREFIX, Data, Journal, Scope, Stay};
+use crate::snapshot::{self, Selection};
+use crate::{Changes, Part, Proposal, adoption, ahead, copies, node};
 
 /// Replaces [`STEADY_TIME`] for code with data, which may first migrate that.
 const MIGRATION_TIME: Nanos = Nanos::from_secs(12);
-const NO_SNAPSHOT: &str = "set `stead_auto_update_snapshot = \"false\"`";
+/// The longest [`Proposal::wait_seconds`]. The phase of the verdict ends after a day.
+const MAX_WAIT_SECONDS: u32 = 23 * 3600;
+
+/// The result of [`review`].
+#[derive(Default)]
+pub(crate) struct Reviewed {
+    pub(crate) plan: Plan,
+    pub(crate) journal: Journal,
+    /// See [`adoption::Adoption::has_second_server`].
+    pub(crate) has_second_server: bool,
+    /// The [`points::file_id`]s that a confirmation of the risks covers.
+    pub(crate) stray_files: BTreeMap<JobKey, Vec<String>>,
+    /// Whether the version that is being replaced has never worked.
+    pub(crate) has_failed: bool,
+}
 
 struct Review<'a> {
     cx: &'a Changes,
     store: &'a Store,
     origin: Origin,
+    is_scheduled: bool,
     points: &'a [Point],
-    plan: Plan,
-    journal: Journal,
+    found: Reviewed,
     /// Whether new code has asked for no snapshot.
     has_opted_out: bool,
 }
@@ -44,7 +60,7 @@ pub(crate) async fn review(
     cx: &Changes,
     store: &Store,
     proposal: &mut Proposal,
-) -> NodeApiResult<(Plan, Journal)> {
+) -> NodeApiResult<Reviewed> {
     let (id, origin) = (proposal.id.clone(), proposal.origin);
     let journal = Journal {
         data: Data {
@@ -54,32 +70,40 @@ pub(crate) async fn review(
         },
         progress: Progress { id, origin, started: clock::unix_nanos(), ..Progress::default() },
         no_trash: proposal.no_trash,
+        grace: Nanos::from_secs(proposal.wait_seconds.min(MAX_WAIT_SECONDS).into()),
         ..Journal::default()
     };
     let mut review = Review {
         cx,
         store,
         origin,
+        is_scheduled: proposal.is_scheduled,
         points: &proposal.points,
-        plan: Plan::default(),
-        journal,
+        found: Reviewed { journal, ..Reviewed::default() },
         has_opted_out: false,
     };
     for part in &mut proposal.parts {
-        Box::pin(review.add(part)).await?;
+        match &proposal.ahead {
+            Some(image) => Box::pin(review.add_ahead(part, image)).await?,
+            None => Box::pin(review.add(part)).await?,
+        }
     }
-    let Review { mut plan, mut journal, has_opted_out, .. } = review;
-    let Data { locked, shared_names, is_undo, omitted, .. } = &journal.data;
-    // Otherwise a rollback would start the old code on the data of the new one.
-    let has_way_back = !has_opted_out && omitted.is_empty() && shared_names.is_empty();
+    let Review { mut found, has_opted_out, .. } = review;
+    let Reviewed { plan, journal, .. } = &mut found;
+    let Data { own, locked, shared_names, is_undo, omitted, .. } = &journal.data;
+    // Otherwise a rollback would start the old code on the database of the new one.
+    let has_way_back = !has_opted_out && omitted.is_empty();
     plan.data.extend(locked.iter().map(|it| it.name.clone()));
     plan.data.extend(shared_names.iter().filter(|_| !is_undo).cloned());
+    let stay = if omitted.is_empty() { journal.stay } else { Some(Stay::Incomplete) };
+    journal.stay = stay.filter(|_| !own.is_empty() && !is_undo);
     let parts = || proposal.parts.iter();
     let starts =
         parts().all(|it| !it.after.job.stop && !it.after.job.meta.contains_key(CREATE_META));
     let may_judge = starts && has_way_back && !proposal.keeps_failure && !plan.new_code.is_empty();
-    let has_worked = parts()
-        .all(|it| it.before.as_ref().is_some_and(|it| works(store, &it.job, &plan.new_code)));
+    let has_worked = parts().zip(&journal.scopes).all(|(part, scope)| {
+        part.before.as_ref().is_some_and(|it| works(store, &it.job, &plan.new_code, &scope.broken))
+    });
     let replaces = parts().any(|part| {
         let mut old = part.before.iter().flat_map(|it| image_pin::tasks(&it.job));
         old.any(|(group, task)| {
@@ -99,13 +123,28 @@ pub(crate) async fn review(
     };
     journal.progress.is_judged =
         journal.rolls_back || (starts && (proposal.is_unattended() || origin == Origin::Undo));
-    Ok((plan, journal))
+    Ok(found)
 }
 
-/// Whether a job works well enough for a later failure to be the fault of the change.
-fn works(store: &Store, job: &Job, new_code: &BTreeSet<String>) -> bool {
-    let (state, key) = (store.0.state(), job.key());
-    let all = container::list(job, state.allocs_by_job(&key).map(|alloc| &**alloc));
+fn containers(store: &Store, job: &Job) -> Vec<Container> {
+    container::list(job, store.0.state().allocs_by_job(&job.key()).map(|alloc| &**alloc))
+}
+
+/// Whether a container that the job's current version has started is failing, and has never been healthy.
+fn has_never_worked(store: &Store, job: &Job) -> bool {
+    let state = store.0.state();
+    containers(store, job).iter().filter(|it| is_broken(it)).any(|it| {
+        state.alloc(&it.alloc_id.as_str().into()).is_some_and(|alloc| {
+            alloc.create_index > job.job_modify_index
+                && alloc.deployment_status.as_ref().is_none_or(|it| it.healthy != Some(true))
+        })
+    })
+}
+
+/// Whether a job works well enough for a later failure to be the fault of the change. The `broken`
+/// groups do not count.
+fn works(store: &Store, job: &Job, new_code: &BTreeSet<String>, broken: &BTreeSet<String>) -> bool {
+    let all = containers(store, job);
     // The owner stops the clients of a database to replace it by hand, as for a major version.
     let stopped = all.iter().filter(|it| it.needs_start());
     let stopped = stopped.filter_map(|it| {
@@ -117,7 +156,7 @@ fn works(store: &Store, job: &Job, new_code: &BTreeSet<String>) -> bool {
     !is_maintained
         && !job.stop
         && all.iter().any(|it| matches!(it.state, State::Running | State::Sleeping))
-        && !all.iter().any(is_broken)
+        && !all.iter().any(|it| is_broken(it) && !broken.contains(&it.group))
 }
 
 fn is_broken(it: &Container) -> bool {
@@ -130,22 +169,11 @@ impl Review<'_> {
     async fn add(&mut self, part: &mut Part) -> NodeApiResult<()> {
         let (cx, store, key) = (self.cx, self.store, part.after.job.key());
         let (record, replaced) = (Record::read(store, &key)?, code::replaced(store, part)?);
-        let mut nodes = data::nodes(store, &part.after.job);
-        if nodes.is_empty() {
-            nodes.extend(
-                self.points.iter().flat_map(|it| it.volumes.keys()).map(|it| it.clone().into()),
-            );
-        }
-        code::resolve(cx, store, part, &replaced, nodes.first()).await;
+        let mut scope = self.scope(&part.after.job);
+        code::resolve(cx, store, part, &replaced, scope.nodes.first()).await;
         let renewed = code::renewed(part, &replaced, self.origin == Origin::Commit);
-        let job = &part.after.job;
-        let mut scope = Scope {
-            namespace: job.namespace.clone(),
-            job: job.id.clone(),
-            renewed: renewed.iter().map(|it| it.0.clone()).collect(),
-            nodes,
-            ..Scope::default()
-        };
+        let (job, mut volumes) = (&part.after.job, Vec::new());
+        scope.renewed = renewed.iter().map(|it| it.0.clone()).collect();
         if let Some(before) = &part.before {
             scope.point = point(&record, before);
             let mut facts = self.facts(before, &part.after);
@@ -154,30 +182,14 @@ impl Review<'_> {
                 if self.origin == Origin::Undo && before.definition.is_none() {
                     facts.older.extend(renewed.iter().map(|it| it.1.clone()));
                 }
-                let values = data::values(draft::installed(&record)?, &part.after);
-                let reached = data::reach(job, &renewed, &values);
-                self.has_opted_out |= !renewed.is_subset(&reached);
-                facts.unfit = self.select(job, &mut scope, &reached).await?;
+                volumes = Box::pin(self.add_snapshot(&part.after, &mut scope, &renewed)).await?;
             } else {
-                store.require(Gate::DATA_OPERATIONS)?;
-                copies::locate(cx, store, self.points, job, &mut self.journal.data, &mut scope)
-                    .await?;
-                Groups::all(&key).check_stop(&store.0.state(), "stop the job first")?;
-                facts.shared.extend(self.journal.data.shared_names.clone());
-                // A change without a snapshot, such as a `job run`, can lie between a version and its data.
-                let wrote = |image: &&Image| {
-                    self.points
-                        .iter()
-                        .take(1)
-                        .filter_map(|it| image.find_in(&it.images))
-                        .all(|it| it.is_same(image))
-                };
-                facts.older.extend(
-                    part.after.images.iter().filter(|it| !wrote(it)).map(|it| it.task.clone()),
-                );
+                Box::pin(self.add_return(&part.after, &mut scope, &mut facts)).await?;
             }
-            data::select_stopped(&mut scope, job, &renewed, self.journal.data.is_undo);
-            facts.stray_files = self.stray_files(job, &scope, &replaced).await;
+            snapshot::select_stopped(&mut scope, job, &renewed, self.found.journal.data.is_undo);
+            scope.stopped.extend(part.restarted.clone());
+            self.add_clients(&before.job, job, &mut scope, &volumes);
+            facts.stray_files = self.stray_files(job, &scope, &replaced).await?;
             facts.image_paths = Box::pin(code::image_paths(cx, store, before, job)).await;
             let mut risks = compare::risks(&before.job, job, &facts);
             risks.retain(|it| {
@@ -186,17 +198,139 @@ impl Review<'_> {
                     || it.kind != Kind::OlderCode
                     || facts.older.contains(&it.subject)
             });
-            self.plan.risks.extend(risks);
-            scope.judged = self.judged(&before.job, job, &scope);
+            self.found.plan.risks.extend(risks);
+            self.add_verdict(&before.job, job, &mut scope, &replaced);
+        }
+        if self.points.is_empty() {
+            let old = part.before.as_ref().map(|it| &it.job);
+            let adopted = Box::pin(adoption::review(cx, store, old, job, &scope, volumes)).await;
+            self.found.plan.stores.extend(adopted.lines);
+            self.found.plan.risks.extend(adopted.risks);
+            self.found.has_second_server |= adopted.has_second_server;
         }
         scope.stopped.extend(part.restarted.clone());
         scope.halted.extend(part.restarted.clone());
+        let observe = self.observation(job, &renewed);
+        let Reviewed { plan, journal, .. } = &mut self.found;
         let stopped = image_pin::tasks(job).filter(|it| scope.stopped.contains(&it.0.name));
-        self.plan.restarts.extend(stopped.map(|it| it.1.name.clone()));
-        self.journal.observe = self.journal.observe.max(self.observation(job, &renewed));
-        self.journal.scopes.push(scope);
-        self.plan.new_code.extend(renewed.into_iter().map(|it| it.1));
+        plan.restarts.extend(stopped.map(|it| it.1.name.clone()));
+        journal.observe = journal.observe.max(observe);
+        journal.scopes.push(scope);
+        plan.new_code.extend(renewed.into_iter().map(|it| it.1));
         Ok(())
+    }
+
+    /// Adds only the snapshot of a job, before `compose run` starts `image`.
+    async fn add_ahead(&mut self, part: &Part, image: &Image) -> NodeApiResult<()> {
+        let (job, Some(before)) = (&part.after.job, &part.before) else { return Ok(()) };
+        let (record, mut scope) = (Record::read(self.store, &job.key())?, self.scope(job));
+        scope.point = Point { ahead: Some(image.clone()), ..point(&record, before) };
+        let mut own = image_pin::tasks(job).filter(|it| it.1.name == image.task);
+        if !own.any(|(group, task)| snapshot::opts_out(job, group, task)) {
+            self.selection(job, &mut scope).select().await?;
+        }
+        self.found.journal.scopes.push(scope);
+        Ok(())
+    }
+
+    fn scope(&self, job: &Job) -> Scope {
+        let mut nodes = data::nodes(self.store, job);
+        if nodes.is_empty() {
+            nodes.extend(
+                self.points.iter().flat_map(|it| it.volumes.keys()).map(|it| it.clone().into()),
+            );
+        }
+        Scope { namespace: job.namespace.clone(), job: job.id.clone(), nodes, ..Scope::default() }
+    }
+
+    fn selection<'a>(&'a mut self, job: &'a Job, scope: &'a mut Scope) -> Selection<'a> {
+        let Reviewed { plan, journal, .. } = &mut self.found;
+        let (cx, store, origin) = (self.cx, self.store, self.origin);
+        Selection { cx, store, origin, job, scope, data: &mut journal.data, plan }
+    }
+
+    /// Adds the snapshot for the `renewed` tasks, and returns the job's data if it takes one.
+    async fn add_snapshot(
+        &mut self,
+        after: &Version,
+        scope: &mut Scope,
+        renewed: &Tasks,
+    ) -> NodeApiResult<Vec<Volume>> {
+        let job = &after.job;
+        let is_renewed =
+            |group: &str, task: &str| renewed.contains(&(group.to_owned(), task.to_owned()));
+        let own = image_pin::tasks(job).filter(|(group, task)| is_renewed(&group.name, &task.name));
+        let opted_out = own.filter(|(group, task)| snapshot::opts_out(job, group, task)).count();
+        self.has_opted_out |= opted_out > 0;
+        if opted_out == renewed.len() {
+            return Ok(Vec::new());
+        }
+        let volumes = self.selection(job, scope).select().await?;
+        let images: Vec<_> =
+            after.images.iter().filter(|it| is_renewed(&it.group, &it.task)).collect();
+        if !volumes.is_empty()
+            && let Some(point) = ahead::find(
+                self.cx,
+                self.store,
+                &job.key(),
+                scope.nodes.iter(),
+                &images,
+                ahead::SAME_UPDATE,
+            )
+            .await?
+        {
+            let journal = &mut self.found.journal;
+            journal.ahead =
+                Some(Offer { version: point.version, time: point.time / 1_000_000_000 });
+            (journal.stay, scope.ahead) = (Some(Stay::Ahead), point.operation);
+        }
+        Ok(volumes)
+    }
+
+    /// Adds the data that an undo puts back.
+    async fn add_return(
+        &mut self,
+        after: &Version,
+        scope: &mut Scope,
+        facts: &mut Facts,
+    ) -> NodeApiResult<()> {
+        let (store, job, data) = (self.store, &after.job, &mut self.found.journal.data);
+        store.require(Gate::DATA_OPERATIONS)?;
+        let lines = copies::locate(self.cx, store, self.points, job, data, scope).await?;
+        self.found.plan.stores.extend(lines);
+        Groups::all(&job.key()).check_stop(&store.0.state(), "stop the job first")?;
+        facts.shared.extend(data.shared_names.clone());
+        // A change without a snapshot, such as a `job run`, can lie between a version and its data.
+        let wrote = |image: &&Image| {
+            let first = self.points.iter().take(1);
+            first.filter_map(|it| image.find_in(&it.images)).all(|it| it.is_same(image))
+        };
+        facts.older.extend(after.images.iter().filter(|it| !wrote(it)).map(|it| it.task.clone()));
+        Ok(())
+    }
+
+    /// Notes whether clients can reach the `old` version after the snapshot. A scheduled update of an app
+    /// with a database stops it instead, if the ingress can hold all requests meanwhile.
+    fn add_clients(&mut self, old: &Job, new: &Job, scope: &mut Scope, volumes: &[Volume]) {
+        let state = self.store.0.state();
+        let of = |job: &Job| clients::entrances(job, state.jobs().map(AsRef::as_ref));
+        let mut serving = of(old);
+        serving.retain(|name, _| !old.stop && !scope.stopped.contains(name));
+        let has_database = volumes
+            .iter()
+            .any(|it| it.database().is_some() && scope.paths.contains(&it.store.item.host_path));
+        if self.is_scheduled
+            && has_database
+            && serving
+                .iter()
+                .all(|(name, it)| *it == Entrance::Ingress && scope.renewed.contains(name))
+        {
+            scope.stopped.extend(std::mem::take(&mut serving).into_keys());
+        }
+        if !serving.is_empty() {
+            self.found.journal.stay.get_or_insert(Stay::Clients);
+        }
+        scope.entrances = of(new).into_keys().collect();
     }
 
     fn facts(&self, before: &Version, after: &Version) -> Facts {
@@ -214,70 +348,22 @@ impl Review<'_> {
         facts
     }
 
-    /// Adds the data of the `tasks` to the snapshot, and returns the names of that which does not fit.
-    async fn select(
+    /// Selects the groups whose failure is the fault of the change. A person may have stopped the other
+    /// services on purpose, or they were failing before.
+    fn add_verdict(
         &mut self,
-        job: &Job,
+        old: &Job,
+        new: &Job,
         scope: &mut Scope,
-        tasks: &Tasks,
-    ) -> NodeApiResult<Vec<String>> {
-        let (cx, store, is_declared) = (self.cx, self.store, data::is_declared(job, tasks));
-        if tasks.is_empty() || (job.is_parent() && !is_declared) {
-            return Ok(Vec::new());
+        replaced: &BTreeSet<String>,
+    ) {
+        let all = containers(self.store, old);
+        let broken = all.iter().filter(|it| is_broken(it) && !replaced.contains(&it.group));
+        for it in broken.filter(|it| !replaced.is_empty() && new.group(&it.group).is_some()) {
+            scope.broken.insert(it.group.clone());
+            self.found.plan.broken.insert(it.service.clone());
         }
-        let surveyed = async {
-            store.require(Gate::DATA_OPERATIONS)?;
-            let (volumes, mut unfit) =
-                (data::written(cx, store, job, &scope.nodes, tasks).await?, Vec::new());
-            for id in &scope.nodes {
-                let paths: Vec<_> = volumes
-                    .iter()
-                    .filter(|it| it.node == *id)
-                    .map(|it| it.item.host_path.clone())
-                    .collect();
-                if !paths.is_empty() {
-                    let groups = Groups {
-                        job: job.key(),
-                        names: tasks.iter().map(|it| it.0.clone()).collect(),
-                    };
-                    groups.check_stop(&store.0.state(), NO_SNAPSHOT)?;
-                    unfit.extend(
-                        remote::unfit(
-                            &cx.backups,
-                            &node(store, id)?,
-                            std::slice::from_ref(job),
-                            &paths,
-                        )
-                        .await?,
-                    );
-                }
-            }
-            NodeApiResult::Ok((volumes, unfit))
-        };
-        let (volumes, unfit) = match surveyed.await {
-            Ok(found) => found,
-            Err(_) if !is_declared && self.origin != Origin::Update => return Ok(Vec::new()),
-            Err(error) => return self.omit(&job.id, error).map(|()| Vec::new()),
-        };
-        let mut names = Vec::new();
-        for volume in volumes {
-            if let Err(error) = volume.check() {
-                self.omit(&volume.item.name, error)?;
-            } else if unfit.contains(&volume.item.host_path) {
-                names.push(volume.item.name);
-            } else {
-                self.journal.data.add(scope, volume);
-            }
-        }
-        self.journal.data.omitted.extend(names.clone());
-        Ok(names)
-    }
-
-    /// Returns the groups whose failure is the fault of the change, or none for all. A person may have
-    /// stopped the other services on purpose.
-    fn judged(&self, old: &Job, new: &Job, scope: &Scope) -> BTreeSet<String> {
-        let (state, key) = (self.store.0.state(), old.key());
-        let all = container::list(old, state.allocs_by_job(&key).map(|alloc| &**alloc));
+        self.found.has_failed |= !replaced.is_empty() && has_never_worked(self.store, old);
         let is_whole =
             matches!(self.origin, Origin::Commit | Origin::Update) || scope.renewed.is_empty();
         let works = |name: &String| {
@@ -287,36 +373,24 @@ impl Review<'_> {
             })
         };
         let mut names: BTreeSet<_> = new.task_groups.iter().map(|it| it.name.clone()).collect();
+        scope.working =
+            names.iter().filter(|it| old.group(it).is_some() && works(it)).cloned().collect();
         names.retain(|it| {
-            scope.renewed.contains(it) || scope.stopped.contains(it) || (is_whole && works(it))
+            let is_restarted = scope.stopped.contains(it) && !scope.broken.contains(it);
+            scope.renewed.contains(it) || is_restarted || (is_whole && works(it))
         });
-        if names.len() == new.task_groups.len() { BTreeSet::new() } else { names }
+        scope.judged = if names.len() == new.task_groups.len() { BTreeSet::new() } else { names };
     }
 
-    /// Leaves data out of the snapshot. An image update fails instead, because it is retried.
-    fn omit(&mut self, name: &str, error: stead_http::node_api::NodeApiError) -> NodeApiResult<()> {
-        if self.origin == Origin::Update {
-            return Err(error);
-        }
-        let (cause, hint) = split_hint(&error.text);
-        let message = format!("{name} gets no snapshot, so the change cannot be undone: {cause}");
-        self.plan.risks.push(Risk::new(
-            Kind::NoWayBack,
-            name,
-            message,
-            hint.unwrap_or("try again later"),
-        ));
-        self.journal.data.omitted.push(name.to_owned());
-        Ok(())
-    }
-
+    /// Returns an example of the files outside the volumes of each replaced task, apart from those that
+    /// the owner has confirmed before.
     async fn stray_files(
-        &self,
+        &mut self,
         job: &Job,
         scope: &Scope,
         replaced: &BTreeSet<String>,
-    ) -> BTreeMap<String, String> {
-        let mut found = BTreeMap::new();
+    ) -> NodeApiResult<BTreeMap<String, String>> {
+        let mut found = BTreeMap::<String, Vec<String>>::new();
         for id in &scope.nodes {
             let containers: Vec<_> = {
                 let (state, key) = (self.store.0.state(), job.key());
@@ -344,7 +418,20 @@ impl Review<'_> {
                 found.extend(listed.into_iter().flatten().flatten());
             }
         }
-        found
+        let (confirmed, mut examples) =
+            (points::confirmed(self.store, &job.key())?, BTreeMap::new());
+        for (task, paths) in found {
+            // A full list may omit further files.
+            let is_new = |path: &&String| {
+                paths.len() >= MAX_STRAY_FILES || !confirmed.contains(&points::file_id(&task, path))
+            };
+            if let Some(example) = paths.iter().find(is_new).cloned() {
+                let ids = paths.iter().map(|path| points::file_id(&task, path));
+                self.found.stray_files.entry(job.key()).or_default().extend(ids);
+                examples.insert(task, example);
+            }
+        }
+        Ok(examples)
     }
 
     /// Returns the time for which the `renewed` tasks are observed after their deployment.
@@ -358,7 +445,7 @@ impl Review<'_> {
                     .unwrap_or_else(|| Policy::default().observe);
             }
             let observed = group.update.as_ref().map(|it| it.min_healthy_time).unwrap_or_default();
-            let has_snapshot = self.points.is_empty() && self.journal.data.exists();
+            let has_snapshot = self.points.is_empty() && self.found.journal.data.exists();
             let steady = if has_snapshot { MIGRATION_TIME } else { STEADY_TIME };
             Nanos((steady.0 - observed.0).max(0))
         });

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::de::IgnoredAny;
 use stead_backup::feature::node::{self as volumes, change as remote};
+use stead_compose::record::Applied;
 use stead_feature::Store;
 use stead_feature::calls::within;
 use stead_http::node_api::NodeApiResult;
@@ -15,15 +16,16 @@ use stead_operation::feature::Operation;
 use stead_operation::feature::jobs::{self, Groups};
 use stead_operation::phases::UpdatePhase as Phase;
 use stead_operation::{Cause, Lease};
-use stead_plan::api::Status;
+use stead_plan::api::{Offer, Status};
 use stead_plan::risk::Origin;
 use stead_project::{Record, draft};
 use stead_server::DeregisterJob;
+use stead_state::State;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 
-use crate::journal::{Journal, Scope};
-use crate::{Changes, Proposal, Step, code, copies, finish, node, verdict};
+use crate::journal::{Journal, Scope, Stay};
+use crate::{Changes, Proposal, Step, code, copies, node, result, verdict};
 
 const MAX_CAUSE_CHARS: usize = 500;
 const STEP_TIMEOUT: Duration = Duration::from_hours(1);
@@ -107,7 +109,8 @@ impl Operation for Run<'_> {
             Phase::Revert => self.resume(store).await.map(|()| Phase::Verify)?,
             Phase::Verify => {
                 verdict::verify(cx, store, &self.journal).await?;
-                self.journal.conclude(Status::RolledBack, finish::describe_rollback(&self.journal))
+                self.journal
+                    .conclude(Status::RolledBack, result::describe_rollback(&self.journal, None))
             }
             Phase::Finish => return self.finish(store).await.map(|()| None),
         }))
@@ -125,11 +128,11 @@ impl Operation for Run<'_> {
             }
             Phase::Pull | Phase::Stop | Phase::Snapshot | Phase::Finish => (Status::Refused, cause),
             Phase::Halt | Phase::Restore | Phase::Revert => {
-                (Status::Abandoned, finish::describe_abandonment(journal, &cause))
+                (Status::Abandoned, result::describe_abandonment(journal, &cause))
             }
             Phase::Verify => {
-                let restored = finish::describe_rollback(journal);
-                (Status::RolledBack, format!("{restored}, but the job is not healthy: {cause}"))
+                journal.progress.is_down = true;
+                (Status::RolledBack, result::describe_rollback(journal, Some(&cause)))
             }
         };
         journal.conclude(status, text);
@@ -138,6 +141,20 @@ impl Operation for Run<'_> {
     async fn save(&self, store: &Store) -> NodeApiResult<()> {
         store.put(&self.journal.path(), &self.journal).await
     }
+}
+
+/// Leaves the data as it is if clients may have written it, and offers the undo instead.
+fn keep_served_data(state: &State, journal: &mut Journal) {
+    let has_snapshot = !journal.data.own.is_empty() && !journal.data.is_undo;
+    if has_snapshot && verdict::has_served(state, journal) {
+        journal.stay.get_or_insert(Stay::Clients);
+    }
+    let Some(stay) = journal.stay else { return };
+    journal.has_kept_data = true;
+    let version =
+        journal.scopes.iter().find(|it| !it.paths.is_empty()).map_or(0, |it| it.point.version);
+    let own = Offer { version, time: journal.point_time() / 1_000_000_000 };
+    journal.progress.offer = (stay != Stay::Incomplete).then(|| journal.ahead.unwrap_or(own));
 }
 
 impl Run<'_> {
@@ -223,6 +240,12 @@ impl Run<'_> {
         }
         self.call(store, &self.proposal.steps.switch).await?;
         self.journal.deployed_at = Timestamp(clock::unix_nanos());
+        if self.proposal.ahead.is_some() {
+            self.journal.progress.applied = Some(Applied::default());
+            return Ok(self
+                .journal
+                .conclude(Status::Applied, "Took a snapshot before the new code"));
+        }
         for (part, scope) in self.proposal.parts.iter_mut().zip(&mut self.journal.scopes) {
             let (key, progress) = (scope.key(), &mut self.journal.progress);
             let _guard = self.cx.projects.lock(&key).await;
@@ -267,7 +290,7 @@ impl Run<'_> {
             if verdict::is_superseded(&store.0.state(), &self.journal) {
                 return Ok(self.journal.conclude(Status::Superseded, NOT_VERIFIED));
             }
-            self.journal.returned_at = Some(store.0.state().index());
+            self.decide_return(&store.0.state());
             self.save(store).await?;
         }
         let (cx, id) = (self.cx, &self.journal.progress.id);
@@ -301,9 +324,30 @@ impl Run<'_> {
             await_exit(store, scope, &scope.halted).await?;
         }
         let journal = &mut self.journal;
-        journal.has_kept_data =
+        // A service may have started since the decision.
+        keep_served_data(&store.0.state(), journal);
+        journal.has_kept_data |=
             !journal.data.is_undo && !verdict::has_run(&store.0.state(), journal);
         Ok(Phase::Restore)
+    }
+
+    /// Decides whether the data goes back with the code. If it stays, its users keep running.
+    fn decide_return(&mut self, state: &State) {
+        let journal = &mut self.journal;
+        (journal.returned_at, journal.was_slow) =
+            (Some(state.index()), verdict::is_slow(state, journal));
+        keep_served_data(state, journal);
+        let started: Vec<_> =
+            journal.scopes.iter().map(|it| verdict::started(state, journal, it)).collect();
+        for ((part, scope), started) in
+            self.proposal.parts.iter().zip(&mut journal.scopes).zip(started)
+        {
+            // Once it is stopped, a service that has failed looks like one that has worked.
+            scope.entrances.retain(|it| !started.contains(it));
+            if journal.stay.is_some() {
+                scope.halted.clone_from(&part.restarted);
+            }
+        }
     }
 
     async fn resume(&self, store: &Store) -> NodeApiResult<()> {

@@ -143,11 +143,12 @@ fn previous<'a>(history: &'a History, repeats: &[u64]) -> Option<&'a Event> {
     loop {
         rest = match rest {
             [last, others @ ..] if last.version.is_some_and(|it| repeats.contains(&it)) => others,
-            // A rollback equals the version before the failed one.
+            // A rollback equals the version before the failed one, unless it has left the data.
             [last, failed, others @ ..]
                 if failed.has_failed
                     && failed.data_time.is_none()
-                    && matches!(last.author.as_str(), "stead" | "") =>
+                    && matches!(last.author.as_str(), "stead" | "")
+                    && !others.first().is_some_and(|it| history.has_point(it)) =>
             {
                 others
             }

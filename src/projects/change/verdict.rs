@@ -1,15 +1,21 @@
 //! Judges a deployed change, and notices that another command has taken its job over.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
-use stead_model::{ClientStatus, DeploymentStatus, Job, Nanos, container, sleep};
+use stead_model::allocation::TaskPhase;
+use stead_model::fault::STEADY_TIME;
+use stead_model::{
+    Allocation, ClientStatus, DeploymentStatus, Job, Nanos, container, project, sleep,
+};
 use stead_operation::Lease;
 use stead_operation::feature::jobs::{Groups, topics};
-use stead_state::State;
+use stead_plan::clients;
 use stead_state::records::RECORD_TOPIC;
+use stead_state::{State, Table, Topic};
 use stead_sys::error::ErrorKind;
 
 use crate::Changes;
@@ -62,9 +68,8 @@ pub(crate) async fn judge(cx: &Changes, store: &Store, journal: &Journal) -> Nod
     for scope in &journal.scopes {
         verdicts.push(async move {
             let groups = Groups { job: scope.key(), names: scope.judged.clone() };
-            groups
-                .await_verdict(cx, store, journal.begun_at.unwrap_or_default(), journal.observe)
-                .await
+            let since = journal.begun_at.unwrap_or_default();
+            groups.await_verdict_within(cx, store, since, journal.observe, journal.grace).await
         });
     }
     let watched: Vec<_> =
@@ -80,30 +85,82 @@ pub(crate) async fn judge(cx: &Changes, store: &Store, journal: &Journal) -> Nod
     }
 }
 
-/// Waits until the previous version works again.
+/// Waits until the previous version works again, or until another command has changed its job.
 pub(crate) async fn verify(cx: &Changes, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+    let indexes = |state: &State| -> Vec<_> {
+        journal
+            .scopes
+            .iter()
+            .map(|it| state.job(&it.key()).map(|job| job.job_modify_index))
+            .collect()
+    };
+    let (before, watched) = (indexes(&store.0.state()), [Topic::Table(Table::Jobs)]);
+    let replaced =
+        store.wait_for(&watched, Duration::MAX, |it| (indexes(it) != before).then_some(()));
+    tokio::select! {
+        biased;
+        _ = replaced => Ok(()),
+        verdict = Box::pin(await_previous(cx, store, journal)) => verdict,
+    }
+}
+
+async fn await_previous(cx: &Changes, store: &Store, journal: &Journal) -> NodeApiResult<()> {
+    let (since, observe) =
+        (journal.returned_at.unwrap_or_default(), journal.observe.min(VERIFY_TIME));
     for scope in &journal.scopes {
         if store.0.state().job(&scope.key()).is_some_and(|job| !job.stop) {
-            let groups = Groups { job: scope.key(), names: &scope.renewed | &scope.halted };
-            let observe = Some(journal.observe.min(VERIFY_TIME));
-            groups
-                .await_healthy(cx, store, journal.returned_at.unwrap_or_default(), observe)
-                .await?;
+            let names = &(&scope.renewed | &scope.halted) - &scope.broken;
+            let mut groups = Groups { job: scope.key(), names };
+            // No service has run on the data that the failed version has written.
+            if journal.stay.is_some() {
+                groups.names.extend(scope.working.clone());
+                groups.await_verdict(cx, store, since, observe.max(STEADY_TIME)).await?;
+            } else {
+                groups.await_healthy(cx, store, since, Some(observe)).await?;
+            }
         }
     }
     Ok(())
 }
 
+/// Returns the allocations that the change has created.
+fn new_allocs<'a>(state: &'a State, journal: &'a Journal, scope: &Scope) -> Vec<&'a Allocation> {
+    let all = state.allocs_by_job(&scope.key()).map(AsRef::as_ref).collect::<Vec<&Allocation>>();
+    all.into_iter().filter(|it| Some(it.create_index) > journal.begun_at).collect()
+}
+
+/// Whether clients could reach a service of the new version that works.
+pub(crate) fn has_served(state: &State, journal: &Journal) -> bool {
+    journal.scopes.iter().any(|scope| {
+        let mut new = new_allocs(state, journal, scope).into_iter();
+        new.any(|it| scope.entrances.contains(&it.task_group) && clients::may_have_served(it))
+    })
+}
+
+/// Returns the groups of a job in which new code has started.
+pub(crate) fn started(state: &State, journal: &Journal, scope: &Scope) -> BTreeSet<String> {
+    let new = new_allocs(state, journal, scope).into_iter();
+    let started = new.filter(|it| it.task_states.values().any(|it| !it.started_at.is_never()));
+    started.map(|it| it.task_group.clone()).collect()
+}
+
+/// Whether new code has failed only its health check, as it does during a long migration.
+pub(crate) fn is_slow(state: &State, journal: &Journal) -> bool {
+    journal.scopes.iter().flat_map(|scope| new_allocs(state, journal, scope)).any(|alloc| {
+        alloc.deployment_status.as_ref().is_some_and(|it| it.healthy == Some(false))
+            && alloc.job.as_deref().is_some_and(project::is_project)
+            && alloc
+                .task_states
+                .values()
+                .all(|it| it.state == TaskPhase::Running && it.restarts == 0)
+    })
+}
+
 /// Whether new code may have started. Its groups must have exited.
 pub(crate) fn has_run(state: &State, journal: &Journal) -> bool {
     journal.scopes.iter().any(|scope| {
-        let key = scope.key();
-        let new: Vec<_> = state
-            .allocs_by_job(&key)
-            .filter(|it| {
-                Some(it.create_index) > journal.begun_at && scope.renewed.contains(&it.task_group)
-            })
-            .collect();
+        let mut new = new_allocs(state, journal, scope);
+        new.retain(|it| scope.renewed.contains(&it.task_group));
         // Garbage collection may have removed them.
         (new.is_empty() && scope.deployed.is_some())
             || new.iter().any(|it| {

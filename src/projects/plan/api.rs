@@ -5,15 +5,18 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use stead_api_client::routes;
 use stead_compose::deploy::Derived;
 use stead_compose::record::{Applied, Edit, Preview};
 
 use crate::risk::{Consent, Origin, Risk};
+use crate::store::StoreLine;
 
 routes! {
     plan_change() = PUT "changes/plan" -> Plan;
     start_change() = PUT "changes" -> Started;
+    prepare_run() = PUT "changes/snapshot" -> Started;
     changes() = GET "changes" -> Vec<Progress>;
     history() = GET "changes/history" -> Vec<Event>;
 }
@@ -28,8 +31,19 @@ pub struct Request {
     /// Replaces the edit, apart from its expected version.
     pub undo: Option<Undo>,
     pub consent: Consent,
-    /// Whether new code stays after its failure, because the caller waits for its exit.
+    /// Whether new code stays after its failure.
     pub keeps_failure: bool,
+    /// The least time that new code gets to pass its health checks, unless it crashes.
+    pub wait_seconds: u32,
+}
+
+/// The body of [`prepare_run`], which takes a snapshot if this code is new for the app.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RunRequest {
+    pub service: String,
+    /// The keys of the task's `config` that select its code, as the app's files define them.
+    pub config: Map<String, Value>,
 }
 
 /// A return to an earlier state.
@@ -54,11 +68,15 @@ pub struct Plan {
     pub new_code: BTreeSet<String>,
     /// The names of the data that gets a snapshot, or that an undo replaces.
     pub data: BTreeSet<String>,
+    /// The effect on each volume and host path.
+    pub stores: Vec<StoreLine>,
     /// The state to which an undo returns. For a backup, the rest of the plan is empty, and the
     /// caller continues with the restore of the job.
     pub target: Option<Event>,
     /// The services whose containers are replaced or restarted, also only for a snapshot.
     pub restarts: BTreeSet<String>,
+    /// The services that were failing before, and that the change does not replace.
+    pub broken: BTreeSet<String>,
     /// The effects that have no line and need no action, such as the privileges of a new app.
     pub notes: Vec<String>,
 }
@@ -96,7 +114,7 @@ pub enum Status {
     Held,
     /// A step before the deployment has failed. Nothing was changed.
     Refused,
-    /// The new version has failed, and the previous one is back with its data.
+    /// The new version has failed, and the previous one is back.
     RolledBack,
     /// The new version has failed, and stays.
     Failed,
@@ -123,6 +141,20 @@ pub struct Progress {
     pub applied: Option<Applied>,
     /// Whether the change ends only after a verdict on the new code.
     pub is_judged: bool,
+    /// Set if a rollback has left the data as it is.
+    pub offer: Option<Offer>,
+    /// Whether the previous version has failed after a rollback too.
+    pub is_down: bool,
+}
+
+/// The undo that returns the data after a rollback.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Offer {
+    /// The value of [`Undo::to`].
+    pub version: u64,
+    /// The time from which writes would go, in Unix seconds.
+    pub time: i64,
 }
 
 /// A line of an app's history. [`history`] lists them, newest first.

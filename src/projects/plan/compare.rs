@@ -36,8 +36,6 @@ pub struct Facts {
     pub returns_data: bool,
     /// The tasks whose code the history shows to precede the running code.
     pub older: BTreeSet<String>,
-    /// The data whose snapshot does not fit.
-    pub unfit: Vec<String>,
     /// The data that other apps use, which an undo leaves or a restore replaces.
     pub shared: Vec<String>,
     /// An example of the files outside its volumes, by task.
@@ -91,10 +89,6 @@ pub fn risks(old: &Job, new: &Job, facts: &Facts) -> Vec<Risk> {
         );
         found.add(Kind::DiscardsFiles, task, text);
     }
-    for name in &facts.unfit {
-        let text = format!("a snapshot of {name} does not fit, so this change cannot be undone");
-        found.add(Kind::NoWayBack, name, text);
-    }
     for name in &facts.shared {
         let effect = if facts.origin == Origin::Restore {
             "this also replaces their data"
@@ -131,7 +125,8 @@ pub fn new_grants(old: Option<&Job>, new: &Job, is_strict: bool) -> Vec<Risk> {
     Service::all(new).filter_map(risk).collect()
 }
 
-fn hint(kind: Kind, origin: Origin) -> &'static str {
+/// Returns the way to avoid a risk.
+pub fn hint(kind: Kind, origin: Origin) -> &'static str {
     let goes_back = matches!(origin, Origin::Undo | Origin::Restore | Origin::StateSnapshot);
     match (kind, origin) {
         (Kind::DiscardsFiles, _) => "to keep using them, copy them into a volume first",

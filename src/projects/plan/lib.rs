@@ -4,12 +4,15 @@
 //! - [`risk`] names the ways in which a change can do harm, and decides whether it may proceed.
 //! - [`compare`] finds the risks between two jobs.
 //! - [`access`] gives an older job today's access settings.
+//! - [`store`] names the effects on the app's data.
+//! - [`clients`] decides whether a rollback would take back an acknowledged write.
 //! - [`point`] describes the data that a change has left in the trash.
 //!
 //! The crate `change` executes a plan.
 
 pub mod access;
 pub mod api;
+pub mod clients;
 pub mod compare;
 pub mod data;
 pub mod point;
@@ -17,6 +20,7 @@ mod ports;
 mod rights;
 pub mod risk;
 mod service;
+pub mod store;
 #[cfg(test)]
 mod tests;
 pub mod version;

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use stead_model::container::Container;
 use stead_model::{Job, Task, image_pin, job_meta};
 
+use crate::store::Omission;
+
 /// The image of one task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -104,6 +106,11 @@ pub struct Point {
     pub volumes: BTreeMap<String, Vec<String>>,
     /// The names of the data that it lacks, because other apps use it.
     pub shared: BTreeSet<String>,
+    /// The app's other data that it lacks, by name.
+    pub left_out: BTreeMap<String, Omission>,
+    /// The new code that `compose run` has started on this data. It is set until a change installs
+    /// new code.
+    pub ahead: Option<Image>,
     /// Whether it is still beside the volumes. `volumes` then has their host paths.
     pub is_staged: bool,
     /// Whether a rollback has replaced it. It belongs to a version that does not work.

@@ -5,9 +5,10 @@ use proptest::test_runner::RngSeed;
 use stead_compose::convert::Options;
 use stead_compose::record::{Definition, MAIN_FILE};
 use stead_compose::stored;
-use stead_model::{Job, image_volume};
+use stead_model::{Job, image_volume, job_meta};
 
 use crate::access::{keep, keep_definition};
+use crate::clients::{Entrance, entrances};
 use crate::compare::{Facts, is_downgrade, risks};
 use crate::risk::Kind;
 
@@ -214,4 +215,27 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn clients_reach_a_service_through_a_domain_a_port_a_tunnel_or_a_shared_network() {
+    for (keys, hosts, expected) in [
+        ("", &[][..], None),
+        ("", &["a.example.com"], Some(Entrance::Ingress)),
+        ("ports: ['127.0.0.1:81:3000']", &[], Some(Entrance::Direct)),
+        ("ports: ['81:80']", &["a.example.com"], Some(Entrance::Direct)),
+        ("network_mode: host", &[], Some(Entrance::Direct)),
+        ("network_mode: none", &[], None),
+        ("image: cloudflare/cloudflared", &[], Some(Entrance::Direct)),
+        ("cap_add: [NET_ADMIN]", &[], Some(Entrance::Direct)),
+    ] {
+        let job = job("web", keys, hosts);
+        let found = entrances(&job, [&job].into_iter());
+        assert_eq!((found.get("web").copied(), found.get("db")), (expected, None), "{keys}");
+    }
+    let own = job("web", "", &[]);
+    let mut neighbour = Job { id: "other".into(), ..own.clone() };
+    assert!(entrances(&own, [&own, &neighbour].into_iter()).is_empty());
+    neighbour.task_groups[0].meta.insert(job_meta::NETWORKS_META.into(), "app_default".into());
+    assert_eq!(entrances(&own, [&own, &neighbour].into_iter())["db"], Entrance::Direct);
 }

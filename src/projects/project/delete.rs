@@ -134,7 +134,7 @@ pub(crate) async fn follow_namespace(record: &mut Record) -> NodeApiResult<()> {
         return Ok(());
     }
     if !record.is_orphan() {
-        crate::points::keep_last(&record.store, &record.key, 0).await?;
+        crate::points::clear(&record.store, &record.key).await?;
         let mut deletion = record.head.deletion.take().unwrap_or_default();
         deletion.has_host_data |= has_host_data(record);
         let volumes = Some(record.write(json!([]), None).await?);
@@ -235,7 +235,7 @@ pub(crate) async fn expire(record: &mut Record) -> NodeApiResult<()> {
         (false, Some(since)) if min_age_secs(since) > RETENTION_SECONDS => {
             *deletion = Deletion::default();
             record.head.entries.clear();
-            crate::points::keep_last(&record.store, &record.key, 0).await?;
+            crate::points::clear(&record.store, &record.key).await?;
         }
         _ => return Ok(()),
     }

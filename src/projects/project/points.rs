@@ -1,4 +1,4 @@
-//! Stores the [`Point`]s of each app. Internal, with no stable API.
+//! Stores the [`Point`]s of each app, and the files whose loss its owner has confirmed. Internal, with no stable API.
 
 use sha2::{Digest as _, Sha256};
 use stead_feature::Store;
@@ -11,6 +11,9 @@ const PREFIX: &str = "changes/points/";
 /// As many as a project has versions. A point outlasts its data, so that no later one is mistaken
 /// for it.
 const MAX_POINTS: usize = 40;
+const CONFIRMED: &str = "changes/confirmed/";
+/// Beyond this number of files, the oldest confirmations are deleted.
+const MAX_CONFIRMED: usize = 1000;
 
 /// Returns a name for a job that fits into a path.
 pub fn segment(key: &JobKey) -> String {
@@ -39,12 +42,49 @@ pub async fn put(store: &Store, key: &JobKey, point: &Point) -> NodeApiResult<()
     keep_last(store, key, MAX_POINTS).await
 }
 
+/// Deletes a point. Its data stays in the trash.
+pub async fn delete(store: &Store, key: &JobKey, point: &Point) -> NodeApiResult<()> {
+    store.delete(&path(key, &point.operation)).await
+}
+
 /// Deletes all but the newest points.
-pub(crate) async fn keep_last(store: &Store, key: &JobKey, count: usize) -> NodeApiResult<()> {
+async fn keep_last(store: &Store, key: &JobKey, count: usize) -> NodeApiResult<()> {
     for old in of(store, key)?.iter().rev().skip(count) {
-        store.delete(&path(key, &old.operation)).await?;
+        delete(store, key, old).await?;
     }
     Ok(())
+}
+
+/// Deletes the points and the confirmations of an app.
+pub(crate) async fn clear(store: &Store, key: &JobKey) -> NodeApiResult<()> {
+    keep_last(store, key, 0).await?;
+    if store.contains(&confirmed_path(key)) {
+        store.delete(&confirmed_path(key)).await?;
+    }
+    Ok(())
+}
+
+fn confirmed_path(key: &JobKey) -> String {
+    format!("{CONFIRMED}{}", segment(key))
+}
+
+/// Identifies a file outside the volumes of a service. The ID has a fixed length.
+pub fn file_id(service: &str, path: &str) -> String {
+    format!("{:.24x}", Sha256::digest(format!("{service}:{path}")))
+}
+
+/// Returns the [`file_id`]s of the files that may go to the trash at each change, oldest first.
+pub fn confirmed(store: &Store, key: &JobKey) -> NodeApiResult<Vec<String>> {
+    Ok(store.get(&confirmed_path(key))?.unwrap_or_default())
+}
+
+/// Adds to [`confirmed`].
+pub async fn confirm(store: &Store, key: &JobKey, ids: &[String]) -> NodeApiResult<()> {
+    let mut all = confirmed(store, key)?;
+    all.retain(|it| !ids.contains(it));
+    all.extend_from_slice(ids);
+    all.drain(..all.len().saturating_sub(MAX_CONFIRMED));
+    store.put(&confirmed_path(key), &all).await
 }
 
 /// Returns a value that changes with each snapshot restore or rebuild, and is 0 before the first. It

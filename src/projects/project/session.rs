@@ -112,7 +112,8 @@ impl Session {
         Self { only_plans: true, ..self }
     }
 
-    pub(crate) fn require_secrets(&self) -> NodeApiResult<()> {
+    /// Fails unless the caller controls the job, and may read its variables.
+    pub fn require_secrets(&self) -> NodeApiResult<()> {
         if self.may_read_secrets {
             return Ok(());
         }

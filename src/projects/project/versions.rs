@@ -62,6 +62,15 @@ impl Record {
         self.save().await
     }
 
+    /// Marks the current version, whose failure no change has judged.
+    pub async fn note_current_failure(&mut self) -> NodeApiResult<()> {
+        let Some(entry) = self.head.entries.last_mut().filter(|it| !it.has_failed) else {
+            return Ok(());
+        };
+        entry.has_failed = true;
+        self.save().await
+    }
+
     /// Returns the versions that only repeat the one before them, as after `down` and `up`.
     pub fn repeats(&self) -> Vec<u64> {
         let pairs = self.entries().iter().zip(self.entries().iter().skip(1));

@@ -318,6 +318,7 @@ fn snapshots_and_backups_have_separate_exclusions() {
         assert_eq!((&of_app[0]["item"]["Name"], &of_app[1]), (&json!("p_a"), &Value::Null));
         assert_eq!(of_app[0]["other_users"], json!([[job, "live", false]]));
         assert_eq!(written("inner")[0]["other_users"], json!([[job, "outer", true]]));
-        assert_eq!([written("live"), written("old")], [json!([]), json!([])]);
+        assert_eq!(written("live")[0]["item"]["Name"], "p_c");
+        assert_eq!(written("old"), json!([]));
     });
 }

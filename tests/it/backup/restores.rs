@@ -236,6 +236,25 @@ fn a_rebuild_nests_volumes_by_their_real_paths_and_follows_no_symlink_of_a_task(
 }
 
 #[test]
+fn a_rebuild_follows_the_owners_symlink_in_another_volume() {
+    let Some(lab) = lab() else { return };
+    let (old, new) = (Host(&lab, "server1"), Host(&lab, "server9"));
+    old.sh(&format!(
+        "mkdir -p /srv/pool /srv/disk/photos; echo photo >/srv/disk/photos/a
+         ln -s /srv/disk/photos /srv/pool/album; sleep 2
+         sed -i -e 's|volumes: \\[.*|volumes: [/srv/pool/album:/a]|' -e '/exclude: /d' compose.yaml
+         sed -e 's|/album:|:|' -e 's|name: site|name: files|' compose.yaml >files.yaml
+         stead compose up; stead compose -f files.yaml up; {INIT}"
+    ));
+    // The app may wait for the owner to mount the link's target.
+    new.sh(&format!("{REBUILD} -drill || true"));
+    assert_eq!(
+        new.sh("readlink /srv/pool/album; cat /srv/disk/photos/a"),
+        "/srv/disk/photos\nphoto\n"
+    );
+}
+
+#[test]
 fn a_lost_data_directory_is_rebuilt_around_volumes_with_driver_opts() {
     let Some(lab) = lab() else { return };
     let (old, new) = (Host(&lab, "server1"), Host(&lab, "server9"));

@@ -5,6 +5,8 @@ use stead_plan::risk::{Kind, Origin};
 enum Cell {
     /// The source names the risk. A source that can hold the change does so until its confirmation.
     Named,
+    /// Like `Named`, for another cause than that of the column. This script tests it.
+    NamedIn(&'static str),
     Impossible(&'static str),
     /// The harm can occur, but the source does not name it as a risk.
     Unnamed(&'static str),
@@ -12,7 +14,7 @@ enum Cell {
 
 /// Has no wildcard, so that a new source or risk needs a decision for each of its cells.
 fn cell(origin: Origin, kind: Kind) -> Cell {
-    use Cell::{Impossible, Named, Unnamed};
+    use Cell::{Impossible, Named, NamedIn, Unnamed};
     use Kind::{DetachesData, DiscardsFiles, NewRights, NoWayBack, OlderCode, Opens, SharedData};
     use Origin::{Commit, Edit, JobFile, Restore, StateSnapshot, Undo, Up, Update};
     match (origin, kind) {
@@ -27,9 +29,9 @@ fn cell(origin: Origin, kind: Kind) -> Cell {
         (Update, Opens | DetachesData | NewRights) => Impossible("it changes only images"),
         (Update, OlderCode) => Impossible("it selects no lower tag"),
         (Restore, NoWayBack) => Impossible("it is refused unless both copies fit"),
-        (Up | Edit | Commit | Update | JobFile | StateSnapshot, SharedData) => {
-            Impossible("neither it nor its rollback replaces shared data")
-        }
+        (Up | Edit | Commit, SharedData) => NamedIn("stores.sh"),
+        (Update, SharedData) => Impossible("it adds no mount, and its rollback leaves shared data"),
+        (JobFile | StateSnapshot, SharedData) => Unnamed("as in Nomad, it looks at no volume"),
         (JobFile | StateSnapshot, NoWayBack) => Unnamed("as in Nomad, it never takes a snapshot"),
         (JobFile, DiscardsFiles) => Unnamed("as in Nomad, a task's files end with the task"),
         (Restore | StateSnapshot, DiscardsFiles) => Unnamed("the files only go to the trash"),
@@ -63,6 +65,7 @@ fn check_row(origin: Origin) {
     for &kind in KINDS {
         match cell(origin, kind) {
             Cell::Named => arguments.push(format!("'{kind:?}={}'", pattern(kind))),
+            Cell::NamedIn(script) => println!("{script} tests {kind:?} for {origin:?}"),
             Cell::Impossible(reason) => println!("{origin:?} cannot cause {kind:?}: {reason}"),
             Cell::Unnamed(reason) => println!("{origin:?} does not name {kind:?}: {reason}"),
         }

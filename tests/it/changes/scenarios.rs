@@ -72,3 +72,28 @@ fn the_unfinished_work_of_an_older_agent_continues() {
         run("older-agent", before.to_str().unwrap());
     }
 }
+
+#[test]
+fn a_rollback_leaves_the_data_while_clients_can_reach_the_app() {
+    run("clients", "");
+}
+
+#[test]
+fn a_longer_wait_and_no_rollback_are_obeyed() {
+    run("longer-wait", "");
+}
+
+#[test]
+fn a_run_of_new_code_takes_the_snapshot_of_the_next_up() {
+    run("one-off", "");
+}
+
+#[test]
+fn plans_and_results_name_each_store() {
+    run("stores", "");
+}
+
+#[test]
+fn snapshots_and_backups_follow_the_owners_symlink() {
+    run("symlink", "");
+}

@@ -95,7 +95,7 @@ fn only_the_operators_symlinks_lead_a_mount_out_of_a_shared_directory() {
         }
         let backup =
             agent.cli(&["backup", "init", "-schedule", "off", &format!("{dir}/repository")]);
-        assert!(format!("{backup:?}").contains("shared/app is a symlink"), "{backup:?}");
+        assert!(format!("{backup:?}").contains("shared/app leads out of"), "{backup:?}");
         assert!(!agent.dir().join("outside/new").exists());
         symlink("../outside", agent.dir().join("shared/after")).unwrap();
         let own = binds(&["alias/before", "shared/after", "shared/within"], ":");

@@ -30,7 +30,7 @@ services:
 const WATCHING: &str = "waiting for the job to be healthy";
 
 #[test]
-fn a_rollback_keeps_all_data_and_leaves_other_services_alone() {
+fn a_rollback_returns_all_stores_and_keeps_the_newer_data_in_the_trash() {
     let Some(site) = Site::with_users(None) else { return };
     let agent = &site.agent;
     let first = site.push("db:1", SERVE);
@@ -62,11 +62,13 @@ fn a_rollback_keeps_all_data_and_leaves_other_services_alone() {
     let output = agent.ok(&["job", "upgrade", "-rollback", "-y", "shop"]);
     assert!(output.contains("in the trash"), "{output}");
     assert_eq!((read(), site.image("shop")), ("current".to_owned(), first.clone()));
-    assert!(photo.exists());
-    assert_eq!(agent.allocs("shop").iter().filter(|it| it["TaskGroup"] == "photos").count(), 1);
-    let trashed = agent.api("/v1/trash")["Entries"][0]["Location"].take();
-    let trashed = fs::read_to_string(format!("{}/rows", trashed.as_str().unwrap()));
-    assert_eq!(trashed.unwrap(), "migrated\n");
+    assert!(!photo.exists());
+    let trash = agent.api("/v1/trash")["Entries"].take();
+    let trashed = |name: &str| {
+        let mut dirs = trash.as_array().unwrap().iter().map(|it| it["Location"].as_str().unwrap());
+        dirs.find_map(|dir| fs::read_to_string(format!("{dir}/{name}")).ok()).unwrap()
+    };
+    assert_eq!([trashed("rows"), trashed("new")], ["migrated\n", "upload"]);
 
     // A successful update can be undone once, also after the project was removed.
     agent.ok(&["compose", "up"]);

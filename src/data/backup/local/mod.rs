@@ -7,6 +7,8 @@
 //! - `patch` replaces only some entries of a volume.
 //! - [`vacate`] moves the content of a path to the trash.
 
+#[doc(hidden)]
+pub mod contents;
 pub mod copier;
 pub mod directories;
 pub(crate) mod entries;

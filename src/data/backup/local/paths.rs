@@ -12,6 +12,8 @@ use stead_sys::fs::open_beneath;
 use stead_sys::mount_table::{self, Location, open_without_symlinks};
 use stead_sys::quota;
 
+use crate::details::Link;
+
 /// Name of the directory for copies at the root of a file system. Copies skip it.
 pub(super) const WORK_DIR: &str = stead_trash::PRIVATE_DIR;
 const MAX_SYMLINKS: usize = 40;
@@ -19,13 +21,14 @@ const MAX_SYMLINKS: usize = 40;
 /// Returns `path` without symlinks. It may be missing. Fails for a symlink below one of `writable`,
 /// because a task could have created it.
 pub fn resolve(path: &Path, writable: &[PathBuf]) -> io::Result<PathBuf> {
-    resolve_with(path, writable, |path| fs::read_link(path))
+    resolve_with(path, writable, &[], |path| fs::read_link(path))
 }
 
-/// Like [`resolve`], with the symlinks that `read_link` returns.
+/// Like [`resolve`], with the symlinks that `read_link` returns. Follows the `trusted` ones anywhere.
 pub(super) fn resolve_with(
     path: &Path,
     writable: &[PathBuf],
+    trusted: &[Link],
     mut read_link: impl FnMut(&Path) -> io::Result<PathBuf>,
 ) -> io::Result<PathBuf> {
     let mut rest = path.to_owned();
@@ -39,7 +42,12 @@ pub(super) fn resolve_with(
             Component::ParentDir => _ = real.pop(),
             Component::CurDir | Component::Prefix(_) => {}
             Component::Normal(name) => match read_link(&real.join(name)) {
-                Ok(_) if writable.iter().any(|dir| real.starts_with(dir)) => {
+                Ok(target)
+                    if writable.iter().any(|dir| real.starts_with(dir))
+                        && !trusted
+                            .iter()
+                            .any(|it| it.path == real.join(name) && it.target == target) =>
+                {
                     return Err(io::Error::other(format!(
                         "{} is a symlink in a directory that a task can write; hint: mount the \
                          symlink's target",

@@ -7,6 +7,7 @@ use std::path::Path;
 use stead_model::{Job, Task, TaskGroup};
 
 use super::{ACCEPTED, MISSING, Past, accept_command, basis};
+use crate::cause::Cause;
 use crate::local::uses::{self, MAX_INSTANCES, Source, Use};
 use crate::manifest::{BESIDE_VOLUMES, IN_MEMORY, Item, Kind, SPECIAL_FILE, SYSTEM_PATH, Status};
 use crate::options::{self, Dump, Mode, Purpose, TaskOptions};
@@ -112,7 +113,7 @@ fn judge(mut dump: Item, now: Past<'_>, history: &[Past<'_>]) -> Item {
     if let Some(other) = now.manifest.items.iter().find(is_beside) {
         dump = Item { node_id: other.node_id.clone(), node_name: other.node_name.clone(), ..dump };
     }
-    if basis(&dump, now, history).is_some_and(|(_, old)| old.reason == ACCEPTED) {
+    if basis(&dump, now, history).is_some_and(|(_, old)| old.has_cause(Cause::Accepted)) {
         return Item { status: Status::Skipped, reason: ACCEPTED.to_owned(), ..dump };
     }
     let reason = format!(

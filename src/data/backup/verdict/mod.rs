@@ -13,17 +13,14 @@ pub(crate) mod retired;
 use stead_sys::error::split_hint;
 use stead_sys::escape::ShellWord;
 
+use crate::cause::Cause;
 use crate::details::{Details, Document, Place};
 
-use crate::manifest::{self, ABSENT, Item, Kind, Manifest, NOT_COVERED, Status};
+use crate::manifest::{self, ABSENT, ACCEPTED, Item, Kind, MISSING, Manifest, NOT_COVERED, Status};
 use crate::options::EXCLUDE_META;
 
-/// Start of the reason of a failed item that an earlier backup holds, and the node no longer has.
-const MISSING: &str = "it is missing";
 /// Part of the reason of each item whose path or disk is missing.
 const DISK_HINT: &str = stead_model::reason::Symptom::DiskMissing.text();
-/// The reason of a missing item after an acceptance.
-pub(crate) const ACCEPTED: &str = "excluded by `stead backup accept`";
 
 /// An earlier backup, or an acceptance.
 #[derive(Debug, Clone, Copy)]
@@ -88,8 +85,7 @@ pub(crate) fn acceptance(backup: Past<'_>, item: &Item) -> Option<Document> {
             && backup.details.doubts.iter().any(|it| it.is_about(item)))
     {
         (Status::Saved, "")
-    } else if item.is_retired()
-        || (item.status == Status::Failed && item.reason.starts_with(MISSING))
+    } else if item.is_retired() || (item.status == Status::Failed && item.has_cause(Cause::Missing))
     {
         (Status::Skipped, ACCEPTED)
     } else {
@@ -134,7 +130,7 @@ pub(crate) fn basis<'a>(
 ) -> Option<(Past<'a>, &'a Item)> {
     history.iter().find_map(|past| {
         let accepted =
-            past.manifest.items.iter().find(|it| it.reason == ACCEPTED && it.is_same(item));
+            past.manifest.items.iter().find(|it| it.has_cause(Cause::Accepted) && it.is_same(item));
         Some((*past, accepted.or_else(|| past.manifest.copy_of(item, now.manifest))?))
     })
 }
@@ -143,7 +139,7 @@ pub(crate) fn basis<'a>(
 fn judge_absent(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<Item> {
     let mut others = now.manifest.items.iter().filter(|it| it.is_namesake(item) && !it.is_absent());
     match basis(item, now, history) {
-        Some((_, old)) if old.reason == ACCEPTED => {
+        Some((_, old)) if old.has_cause(Cause::Accepted) => {
             Some(Item { reason: ACCEPTED.to_owned(), ..item.clone() })
         }
         Some((past, old)) => {
@@ -163,7 +159,7 @@ fn judge_absent(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<Item
 
 /// Describes the evidence that a saved item was not read from its disk, if there is any.
 fn wrong_disk(item: &Item, now: Past<'_>, history: &[Past<'_>]) -> Option<String> {
-    let good = basis(item, now, history).filter(|(_, old)| old.reason != ACCEPTED);
+    let good = basis(item, now, history).filter(|(_, old)| !old.has_cause(Cause::Accepted));
     let Some((past, old)) = good else { return now.details.place(item)?.missing_disk.clone() };
     let accepted = past.details.place(old).and_then(|it| it.other_disk.as_ref());
     let other_disk = now.details.place(item).and_then(|it| it.other_disk.as_ref());
@@ -208,7 +204,7 @@ fn vanished(outer: &Item, now: Past<'_>, history: &[Past<'_>]) -> Vec<Item> {
             });
             if was_separate
                 && !outer.excluded.iter().any(|path| offset.starts_with(path))
-                && basis(inner, now, history).is_some_and(|(_, it)| it.reason != ACCEPTED)
+                && basis(inner, now, history).is_some_and(|(_, it)| !it.has_cause(Cause::Accepted))
             {
                 let (jobs, readers) = (outer.jobs.clone(), outer.readers.clone());
                 let mut item =

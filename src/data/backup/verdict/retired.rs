@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use stead_model::Job;
 
-use super::{ACCEPTED, Past, accept_command, basis, dumps};
+use super::{Past, accept_command, basis, dumps};
+use crate::cause::Cause;
 use crate::manifest::{Item, Kind, Manifest, RETIRED, Status};
 
 /// Returns an item for the last good copy of each item that `now` no longer lists.
@@ -24,7 +25,7 @@ pub(crate) fn find(jobs: &[Arc<Job>], now: Past<'_>, history: &[Past<'_>]) -> Ve
             new.is_same(old)
                 || (new.is_namesake(old) && past.manifest.copy_of(new, now.manifest) == Some(old))
         };
-        if old.reason != ACCEPTED
+        if !old.has_cause(Cause::Accepted)
             && old.size_bytes > 0
             && has_reached(now.manifest, &old.node_name)
             && !items.iter().any(continues)

@@ -202,7 +202,8 @@ async fn roll_back(
     }
     let Some(kept) = read_record(store, &job.key())?.kept else {
         let text = "the job has no update of the last 7 days with a snapshot";
-        let hint = "`stead job revert` restores an image, and `stead backup restore` restores data";
+        let hint =
+            "`stead history` lists the versions and backups to which `stead undo` can return";
         return Err(Error::conflict(text).hint(hint).into());
     };
     let id = stead_sys::ids::uuid();
@@ -221,7 +222,13 @@ async fn roll_back(
         let hint = "`stead trash restore` and `stead backup restore` restore data";
         return Err(Error::conflict(text).hint(hint).into());
     }
-    let update = run::Update { journal, is_undo: true, no_trash, consent: Consent::All };
+    let update = run::Update {
+        journal,
+        is_undo: true,
+        no_trash,
+        consent: Consent::All,
+        is_scheduled: false,
+    };
     run::start(cx, store, &update).await?;
     Ok(reported(store, &update.journal))
 }

@@ -4,6 +4,7 @@ use clap::{Args as _, FromArgMatches as _};
 use serde_json::json;
 use stead_model::reason::SHARED_OMITTED;
 use stead_plan::api::{self, Event, Plan, Request, Undo};
+use stead_plan::store::Effect;
 
 use crate::backup::restore;
 use crate::compose::job_of;
@@ -114,15 +115,17 @@ pub(crate) async fn undo(args: UndoArgs, connection: &Connection) -> Outcome {
 }
 
 fn describe(name: &str, plan: &Plan, target: &Event) -> String {
+    let is_partial = plan.stores.iter().any(|it| matches!(it.effect, Effect::Stays(_)));
     let data = match target.data_time {
         Some(at) => format!(
-            ", with its data as of {}.\nChanges to {} since then go to the trash for 7 days.",
+            ", with {} as of {}.\nChanges to {} since then go to the trash for 7 days; -keep-data avoids that.",
+            if is_partial { "a part of its data" } else { "its data" },
             time(at),
             Vec::from_iter(plan.data.clone()).join(", ")
         ),
         None => ". Its data stays as it is.".to_owned(),
     };
-    let lines = if plan.preview.lines.is_empty() {
+    let lines = if plan.preview.lines.is_empty() && plan.stores.is_empty() {
         String::new()
     } else {
         describe_plan(name, plan) + "\n"

@@ -3,6 +3,7 @@
 pub(crate) mod history;
 pub(crate) mod steady;
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
@@ -10,19 +11,30 @@ use serde::de::DeserializeOwned;
 use stead_api_client::Call;
 use stead_compose::calls::Adapter;
 use stead_compose::deploy::ApiError;
-use stead_plan::api::{self, Plan, Progress, Request, Started, Status};
+use stead_plan::api::{self, Plan, Progress, Request, RunRequest, Started, Status};
 use stead_plan::risk::{Consent, Risk};
+use stead_plan::store::Effect;
 use stead_sys::clock;
 
+use crate::compose::check_routes;
 use crate::exit::Failure;
 use crate::output;
-use crate::project::Record;
+use crate::project::{Record, wait};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for which failed requests are retried, as during an election or a restart.
 const RETRY_TIME: Duration = Duration::from_mins(1);
 /// A phase that takes longer is printed.
 const SLOW_PHASE: Duration = Duration::from_secs(8);
+
+/// The reasons for which a deployment can fail although the leader accepts its change.
+#[derive(Clone, Copy)]
+pub(crate) struct Exceptions<'a> {
+    /// The services that were failing before.
+    pub(crate) broken: &'a BTreeSet<String>,
+    /// Whether the owner waits longer than the health checks.
+    pub(crate) has_grace: bool,
+}
 
 impl Record<'_> {
     async fn about<T: DeserializeOwned>(self, call: Call<T>) -> Result<T, ApiError> {
@@ -73,6 +85,23 @@ impl Record<'_> {
         Ok(Some(Started { plan, progress }))
     }
 
+    /// Has the leader take a snapshot if a one-off container has new code, and waits for it.
+    pub(crate) async fn prepare_run(self, request: &RunRequest) -> Result<(), Failure> {
+        let Started { plan, progress } = match self.about(api::prepare_run().body(request)).await {
+            // An older agent, or a token that can only run jobs.
+            Err(error) if matches!(error.status, Some(403..=405)) => return Ok(()),
+            started => started?,
+        };
+        if !progress.id.is_empty() {
+            plan.risks.iter().for_each(print_risk);
+            output::note(self.follow(progress, |_| false).await?.text);
+            for store in plan.stores.iter().filter(|it| matches!(it.effect, Effect::LeftOut(_))) {
+                output::note(format!("  {}: {}", store.name, store.describe()));
+            }
+        }
+        Ok(())
+    }
+
     /// Waits for the end of a change, and returns its result. Fails unless the new version stays.
     pub(crate) async fn verdict(self, progress: &Progress) -> Result<String, Failure> {
         let result = self.follow(progress.clone(), |_| false).await;
@@ -86,6 +115,7 @@ impl Record<'_> {
     pub(crate) async fn judged(
         self,
         progress: &Progress,
+        Exceptions { broken, has_grace }: Exceptions<'_>,
         watch: impl Future<Output = Result<(), Failure>>,
     ) -> Result<(), Failure> {
         let (mut verdict, mut watch) = (Box::pin(self.verdict(progress)), Box::pin(watch));
@@ -93,13 +123,27 @@ impl Record<'_> {
             verdict = &mut verdict => (Ok(verdict?), watch.await),
             watched = &mut watch => (verdict.await, watched),
         };
+        if verdict.is_ok()
+            && watched.is_err()
+            && progress.is_judged
+            && (has_grace || !broken.is_empty())
+            && wait::is_up_apart_from(self, broken).await
+        {
+            for name in broken {
+                output::note(format!(
+                    "warning: service \"{name}\" was failing before this change\nhint: `stead app logs {}` shows its output",
+                    self.job.id
+                ));
+            }
+            return check_routes(self.client, self.job).await;
+        }
         match (verdict, watched) {
             (Err(own), Err(other)) => {
                 Err(Failure { text: format!("{}\n{}", other.text, own.text), ..own })
             }
             (Ok(_), Err(other)) if !progress.id.is_empty() => {
                 let text = format!(
-                    "{}\nThe change stays; `stead undo {}` returns the previous version with its data",
+                    "{}\nThe change stays; `stead undo {}` returns to the previous version",
                     other.text, self.job.id
                 );
                 Err(Failure { text, ..other })

@@ -199,7 +199,12 @@ impl Faults {
             if is_in(&optional) && !is_in(&required) && !up.launch.services.contains(name) {
                 output::note(format!("warning: {line}"));
             } else {
-                up.files.status("Container", container, "Error");
+                let is_awaited = *fault == Fault::Unhealthy && up.has_grace();
+                up.files.status(
+                    "Container",
+                    container,
+                    if is_awaited { "Waiting" } else { "Error" },
+                );
                 lines.push(line);
                 failed.push(name.as_str());
             }

@@ -25,7 +25,7 @@ use super::build::{BuildFlags, Builds};
 use super::project::{self, ProjectArgs};
 use super::removal::Remover;
 use super::{progress, pull, resources, summary};
-use crate::change::{self, steady};
+use crate::change::{self, Exceptions, steady};
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
@@ -50,7 +50,7 @@ pub(super) struct Launch {
     pub(super) ignores_docker_data: bool,
     pub(super) takes_over: bool,
     pub(super) accepts_risks: bool,
-    /// Whether a failure is not rolled back, because the command reports the exit.
+    /// Whether a failure is not rolled back.
     pub(super) keeps_failure: bool,
     /// Name or ID.
     pub(super) node: Option<String>,
@@ -130,6 +130,12 @@ pub(super) struct Submitted<'a> {
 }
 
 impl Submitted<'_> {
+    /// Whether the leader lets a health check fail until `-wait-timeout`.
+    pub(super) fn has_grace(&self) -> bool {
+        self.launch.timeout.is_some()
+            && self.started.as_ref().is_some_and(|it| it.progress.is_judged)
+    }
+
     pub(super) fn remover(&self) -> Remover<'_> {
         let Self { client, job, files, .. } = self;
         Remover { client, job, files, timeout: self.launch.stop_timeout }
@@ -144,6 +150,7 @@ pub(super) async fn bring_up(
 ) -> Outcome {
     let submitted = |reruns| Box::pin(submit(launch, files, connection, reruns));
     let Some(mut up) = submitted(true).await? else { return Ok(0) };
+    let mut is_rolled_back = false;
     let followed = async {
         if !super::rerun::one_shots(&up).await?
             && let Some(again) = submitted(false).await?
@@ -157,14 +164,18 @@ pub(super) async fn bring_up(
         };
         let Some(Started { plan, progress }) = &up.started else { return watch.await };
         let record = Record { client: &up.client, job: &up.job };
-        record.judged(progress, watch).await?;
+        is_rolled_back = progress.is_judged && !launch.keeps_failure;
+        let broken = if launch.needs_health { &BTreeSet::new() } else { &plan.broken };
+        let exceptions = Exceptions { broken, has_grace: up.has_grace() };
+        record.judged(progress, exceptions, watch).await?;
         if progress.is_judged { Ok(()) } else { steady::wait(record, &plan.new_code).await }
     };
     let timeout = launch.timeout.unwrap_or(Duration::MAX);
     tokio::time::timeout(timeout, Box::pin(followed)).await.map_err(|_| {
         let seconds = timeout.as_secs();
+        let next = if is_rolled_back { "the change is rolled back if they fail" } else { "they keep starting" };
         Failure::new(format!("The services did not come up within -wait-timeout: application not healthy after {seconds}s"))
-            .hint("they keep starting; `stead compose ps` shows their status")
+            .hint(format!("{next}; `stead compose ps` shows their status"))
     })??;
     if launch.choices.no_start {
         up.remover().recreate_removed(&up.plan).await?;
@@ -211,10 +222,11 @@ pub(super) async fn submit<'a>(
         edit: inputs.edit(project, plan, &choices),
         derived: Some(plan.derived()),
         keeps_failure: launch.keeps_failure,
+        wait_seconds: launch.timeout.map_or(0, |it| it.as_secs().try_into().unwrap_or(u32::MAX)),
         ..api::Request::default()
     };
     let known = inputs.last.as_ref().map(|it| &it.definition);
-    let api::Plan { risks, data, .. } =
+    let api::Plan { risks, data, stores, .. } =
         review(launch, files, &plan, record, &proposal(&plan), known).await?;
     if files.is_dry_run() {
         return Ok(None);
@@ -235,6 +247,9 @@ pub(super) async fn submit<'a>(
         resources::missing_volumes(&client, &job, project, &plan).await.unwrap_or_default();
     let (eval_id, started) =
         Box::pin(apply(record, &plan, api::Request { consent, ..proposal(&plan) }, &risks)).await?;
+    if let Some(started) = started.as_ref().filter(|_| stores.is_empty() && !launch.is_quiet) {
+        print_stores(&started.plan);
+    }
     record_files(&client, &job, project, &inputs.paths).await;
     cleared?;
     if choices.orphans == Orphans::Remove {
@@ -497,6 +512,13 @@ fn print_changes(plan: &Plan, reviewed: &api::Plan) {
     output::line(format!("App \"{}\"{node}\n{rows}", plan.conversion.job_id));
     for note in plan.notes() {
         output::note(format!("  {note}"));
+    }
+    print_stores(reviewed);
+}
+
+fn print_stores(plan: &api::Plan) {
+    for store in &plan.stores {
+        output::note(format!("  {}: {}", store.name, store.describe()));
     }
 }
 

@@ -55,6 +55,10 @@ impl Files for WithFlags {
 }
 
 impl Overrides {
+    pub(super) fn has_entrypoint(&self) -> bool {
+        self.entrypoint.is_some()
+    }
+
     fn load(&self, files: &ProjectArgs) -> Result<Service, Failure> {
         let sources = self.volume.iter().filter_map(|text| Some(text.split_once(':')?.0));
         let named = sources.filter(|source| !source.starts_with(['/', '.', '~']));

@@ -9,6 +9,7 @@ use stead_compose::deploy::one_off::OneOff;
 use stead_compose::deploy::{self, Plan, Request};
 use stead_driver::Operation;
 use stead_model::container::{Container, State};
+use stead_plan::api::RunRequest;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::api::failure;
@@ -23,6 +24,7 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
 use crate::output;
+use crate::project::Record;
 use crate::resolve::JobRef;
 
 /// Number of SIGINT and SIGTERM signals at which the container is killed.
@@ -33,6 +35,7 @@ const MAX_NAME_BYTES: usize = 128;
 /// Run a command in a new container of a service
 ///
 /// Starts the service's dependencies, replaces none of them, and exits with the command's exit code.
+/// New code gets a snapshot first, to which an undo of the next `up` returns.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(crate) struct Args {
@@ -192,7 +195,33 @@ async fn prepare(
         }
         order::wait_for_all(&stack, dependencies).await?;
     }
+    if stack.stored.is_some() && !stack.files.is_dry_run() {
+        let request = code_of(args, &wanted.service.name, !command.is_empty(), &plan);
+        let record = Record { client: &stack.client, job: &stack.job };
+        // Scripts rely on the run, as under Compose.
+        if let Err(error) = Box::pin(record.prepare_run(&request)).await {
+            let cause = error.text.lines().next().unwrap_or_default();
+            output::note(format!(
+                "warning: this run has no snapshot, so an undo cannot reverse it: {cause}"
+            ));
+        }
+    }
     Ok((stack, plan, wanted.name))
+}
+
+/// Returns the code of the service, without the parts that the command line replaces.
+fn code_of(args: &Args, service: &str, has_command: bool, plan: &Plan) -> RunRequest {
+    let registration = plan.derived().registration;
+    let own = &registration["Job"]["TaskGroups"][0]["Tasks"][0]["Config"];
+    let is_replaced = args.overrides.has_entrypoint();
+    let keys = [
+        ("image", true),
+        ("platform", !own["platform"].is_null()),
+        ("entrypoint", !is_replaced),
+        ("args", !is_replaced && !has_command),
+    ];
+    let config = keys.into_iter().filter(|it| it.1).map(|(key, _)| (key.into(), own[key].clone()));
+    RunRequest { service: service.to_owned(), config: config.collect() }
 }
 
 /// Removes the earlier runs if that is requested, and fails if the name is taken.

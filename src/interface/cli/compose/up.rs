@@ -107,9 +107,12 @@ pub(crate) struct Args {
     /// Also require the services that are not changed to be healthy
     #[arg(long, conflicts_with = "attached")]
     wait: bool,
-    /// Seconds to wait for the services [default: until the deployment ends]
+    /// Seconds to wait for the services, also before a rollback [default: until the deployment ends]
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
+    /// Leave the new version in place if it fails
+    #[arg(long)]
+    no_rollback: bool,
     /// Do not print the output of completed containers; services run in the background by default
     #[arg(long, short, conflicts_with = "attached")]
     detach: bool,
@@ -178,7 +181,7 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     launch.timeout = args.wait_timeout.filter(|it| *it > 0).map(Duration::from_secs);
     launch.prints_output = !(args.detach || args.wait || args.no_wait || args.no_start);
     let is_attached = launch.prints_output && args.foreground.is_attached();
-    launch.keeps_failure = is_attached;
+    launch.keeps_failure = is_attached || args.no_rollback;
     launch.is_quiet |= args.no_start || is_attached;
     if is_attached {
         return Box::pin(foreground::run(&args.foreground, &launch, &files, connection)).await;

@@ -7,7 +7,7 @@ use stead_compose::record::{Applied, Edit, Effect, Line, Preview, Problem, Subje
 use stead_plan::api::{Plan, Request, Started};
 
 use super::{Record, show, wait};
-use crate::change::{self, confirm, steady};
+use crate::change::{self, Exceptions, confirm, steady};
 use crate::exit::{Failure, Outcome};
 use crate::format;
 use crate::output::{self, row, table};
@@ -23,6 +23,7 @@ pub(crate) struct Waiting {
 }
 
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(crate) struct Flags {
     /// Print the plan without applying it
     #[arg(long)]
@@ -30,6 +31,9 @@ pub(crate) struct Flags {
     /// Confirm the risks of the plan, and the removal of a service
     #[arg(long, short)]
     yes: bool,
+    /// Leave the new version in place if it fails
+    #[arg(long)]
+    no_rollback: bool,
     #[command(flatten)]
     pub(super) waiting: Waiting,
 }
@@ -47,7 +51,8 @@ pub(crate) struct Delete {
 }
 
 pub(super) async fn save(record: Record<'_>, edit: Edit, flags: &Flags) -> Outcome {
-    let (mut request, format) = (Request { edit, ..Request::default() }, &flags.waiting.format);
+    let mut request = Request { edit, keeps_failure: flags.no_rollback, ..Request::default() };
+    let format = &flags.waiting.format;
     let plan = if let Some(plan) = record.review(&request).await? {
         plan
     } else {
@@ -62,6 +67,7 @@ pub(super) async fn save(record: Record<'_>, edit: Edit, flags: &Flags) -> Outco
         json["Risks"] = json!(plan.risks);
         json["Restarts"] = json!(plan.restarts);
         json["Notes"] = json!(plan.notes);
+        json["Stores"] = json!(plan.stores);
         return show::print(
             format,
             &json,
@@ -106,7 +112,8 @@ async fn await_up(
     started: Option<&Started>,
 ) -> Result<(), Failure> {
     let Some(Started { plan, progress }) = started else { return wait::up(record, applied).await };
-    record.judged(progress, wait::up(record, applied)).await?;
+    let exceptions = Exceptions { broken: &plan.broken, has_grace: false };
+    record.judged(progress, exceptions, wait::up(record, applied)).await?;
     if progress.is_judged { Ok(()) } else { steady::wait(record, &plan.new_code).await }
 }
 
@@ -175,7 +182,7 @@ fn report(level: &str, problems: &[Problem]) {
 }
 
 pub(crate) fn describe(name: &str, plan: &Plan) -> String {
-    let Plan { preview, data, target, notes, .. } = plan;
+    let Plan { preview, data, stores, target, notes, .. } = plan;
     let rows = preview.lines.iter().map(|it| {
         let stays = matches!(it.effect, Effect::Update | Effect::Unchanged);
         let effect = if stays && it.subject == Subject::Service {
@@ -185,8 +192,10 @@ pub(crate) fn describe(name: &str, plan: &Plan) -> String {
         };
         row(["", &format::scalar(&json!(it.subject)), &it.name, &effect])
     });
-    let copies =
-        data.iter().filter(|_| target.is_none()).map(|it| row(["", "data", it, "snapshot"]));
+    // An agent of 0.4.0 lists only the names.
+    let names = data.iter().filter(|_| target.is_none() && stores.is_empty());
+    let copies = (stores.iter().map(|it| row(["", "data", &it.name, &it.describe()])))
+        .chain(names.map(|it| row(["", "data", it, "snapshot"])));
     let node = preview.node_name.as_ref().map(|it| format!(" on node {it}")).unwrap_or_default();
     let text = format!("App \"{name}\"{node}\n{}", table(&rows.chain(copies).collect::<Vec<_>>()));
     notes.iter().fold(text, |text, note| text + "\n  " + note)

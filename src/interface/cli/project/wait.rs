@@ -89,6 +89,12 @@ pub(crate) async fn up(record: Record<'_>, applied: &Applied) -> Result<(), Fail
     check_routes(record.client, record.job).await
 }
 
+/// Whether each container runs or has completed by now, apart from those of the `ignored` services.
+pub(crate) async fn is_up_apart_from(record: Record<'_>, ignored: &BTreeSet<String>) -> bool {
+    let all = containers(record).await;
+    !all.is_empty() && all.iter().all(|it| ignored.contains(&it.service) || is_up(it) == Ok(true))
+}
+
 async fn containers(record: Record<'_>) -> Vec<Container> {
     let mut all: Vec<Container> =
         record.client.find(record.job.at(v1::job_containers)).await.unwrap_or_default();

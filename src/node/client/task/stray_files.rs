@@ -107,8 +107,9 @@ impl Layer {
         Some(Self { upper, lower: image.map(|it| it.layers).unwrap_or_default() })
     }
 
-    /// Returns a file with at least the verdict `wanted` among the first `limit` entries. Blocks.
-    fn find(&self, wanted: Verdict, mut limit: usize) -> io::Result<Option<PathBuf>> {
+    /// Returns up to `count` files with at least the verdict `wanted` among the first `limit` entries.
+    /// Blocks.
+    fn find(&self, wanted: Verdict, count: usize, mut limit: usize) -> io::Result<Vec<PathBuf>> {
         // The first start creates `upper`, and overlayfs creates `work/work` at each mount.
         let starts = ["upper", "work/work"].map(|it| self.upper.with_file_name(it).metadata());
         let starts: Vec<_> = starts
@@ -119,6 +120,7 @@ impl Layer {
         let lower: Vec<_> =
             self.lower.iter().rev().flat_map(|it| Entry::root(&it.canonicalize()?)).collect();
         let (root, mut pending) = (Entry::root(&self.upper)?, VecDeque::from([PathBuf::new()]));
+        let mut found = Vec::new();
         while let Some(parent) = pending.pop_front().filter(|_| limit > 0) {
             // A running container may have replaced the directory.
             let Found::Entry(dir) = root.find(Path::new(".").join(&parent))? else { continue };
@@ -130,13 +132,16 @@ impl Layer {
                     _ if is_scratch(&path) => {}
                     Found::Entry(entry) if entry.meta.is_dir() => pending.push_back(path),
                     Found::Entry(file) if examine(&file, &path, &lower, &starts)? >= wanted => {
-                        return Ok(Some(path));
+                        found.push(path);
+                        if found.len() == count {
+                            return Ok(found);
+                        }
                     }
                     _ => {}
                 }
             }
         }
-        Ok(None)
+        Ok(found)
     }
 }
 
@@ -166,12 +171,15 @@ fn examine(
 }
 
 impl ClientEndpoint {
-    /// Returns the path of a file with data that a container has written outside its volumes.
+    /// Returns the paths of up to `count` files with data that a container has written outside its
+    /// volumes.
     #[doc(hidden)]
-    pub async fn stray_file(&self, alloc: &str, task: &str) -> Option<String> {
-        let layer = Layer::of(&self.client, &*self.alloc(alloc).ok()?, task)?;
-        let path = blocking(move || layer.find(Verdict::Data, MAX_PLAN_ENTRIES)).await.ok()??;
-        Some(format!("/{}", escape_controls(&path.to_string_lossy(), &[])))
+    pub async fn stray_files(&self, alloc: &str, task: &str, count: usize) -> Vec<String> {
+        let layer = self.alloc(alloc).ok().and_then(|it| Layer::of(&self.client, &it, task));
+        let Some(layer) = layer else { return Vec::new() };
+        let paths = blocking(move || layer.find(Verdict::Data, count, MAX_PLAN_ENTRIES)).await;
+        let shown = |it: &PathBuf| format!("/{}", escape_controls(&it.to_string_lossy(), &[]));
+        paths.unwrap_or_default().iter().map(shown).collect()
     }
 }
 
@@ -204,7 +212,7 @@ pub(super) async fn keep_layer(
     let near = client.settings.state_dir.join("tasks");
     let kept = client.trash.run(move |trash| {
         if !layer.upper.with_file_name(HAS_DATA_FILE).exists()
-            && matches!(layer.find(Verdict::Doubtful, usize::MAX), Ok(None))
+            && layer.find(Verdict::Doubtful, 1, usize::MAX).is_ok_and(|it| it.is_empty())
         {
             return Ok(());
         }
@@ -230,7 +238,7 @@ mod tests {
             File::open(file).unwrap().set_modified(time).unwrap();
         }
         let layer = Layer { upper: dir.join("upper"), lower: vec![dir.join("lower")] };
-        let has = |it: &Verdict| layer.find(*it, 100).unwrap().is_some();
+        let has = |it: &Verdict| !layer.find(*it, 1, 100).unwrap().is_empty();
         [Verdict::Data, Verdict::Doubtful].into_iter().find(has).unwrap_or(Verdict::Scratch)
     }
 

@@ -102,6 +102,14 @@ impl Writers {
         self.escape(&HostSource::resolve(path)).map(|(dir, _)| dir.to_owned())
     }
 
+    /// Returns the real path of a mount's source, or fails as the mount would. Blocks.
+    #[doc(hidden)]
+    pub fn resolve(&self, path: &Path) -> std::io::Result<PathBuf> {
+        let source = HostSource::resolve(path);
+        let error = self.escape(&source).map(|(_, error)| std::io::Error::other(error));
+        error.map_or(Ok(source.real), Err)
+    }
+
     /// Like [`Self::escaped_by`], with the error for a mount.
     fn escape<'a>(&self, source: &'a HostSource) -> Option<(&'a Path, String)> {
         source.exits().find_map(|(dir, link, target)| {

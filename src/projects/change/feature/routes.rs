@@ -7,11 +7,11 @@ use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Capability::{PlanJob, ReadJob, RegisterJob, SubmitJob};
 use stead_model::acl::Permission;
-use stead_plan::api::{Progress, Request};
+use stead_plan::api::{Progress, Request, RunRequest};
 use stead_project::draft::Session;
 use stead_sys::error::ErrorKind;
 
-use crate::{Changes, history, journal, request};
+use crate::{Changes, ahead, history, journal, request};
 
 pub(crate) const ALL: &[Route<Changes>] = routes! { |cx: Changes, r|
     Get "changes", Namespace(&[ReadJob]), Leader => respond(&list(&session(cx, r)?)?);
@@ -19,6 +19,7 @@ pub(crate) const ALL: &[Route<Changes>] = routes! { |cx: Changes, r|
         => respond(&Box::pin(history::list(cx, &session(cx, r)?)).await?);
     Put "changes/plan", Namespace(&[SubmitJob, PlanJob]), Leader => plan(cx, r).await;
     Put "changes", Namespace(&[SubmitJob, RegisterJob]), Leader => start(cx, r).await;
+    Put "changes/snapshot", Namespace(&[SubmitJob, RegisterJob]), Leader => snapshot(cx, r).await;
     Put "project/*/plan", Namespace(&[SubmitJob, PlanJob]), Leader => plan(cx, r).await;
     Put "project/*", Namespace(&[SubmitJob, RegisterJob]), Leader => start(cx, r).await;
 };
@@ -64,4 +65,15 @@ async fn start(cx: &Arc<Changes>, request: FeatureRequest<'_>) -> NodeApiResult<
         }
     };
     cx.projects.detach(Box::pin(work)).await
+}
+
+async fn snapshot(
+    cx: &Arc<Changes>,
+    request: FeatureRequest<'_>,
+) -> NodeApiResult<FeatureResponse> {
+    let (session, own) = (session(cx, request)?, Arc::clone(cx));
+    let body: RunRequest = decode(request.body)?;
+    cx.projects
+        .detach(Box::pin(async move { respond(&ahead::start(&own, &session, &body).await?) }))
+        .await
 }

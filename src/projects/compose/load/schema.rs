@@ -266,6 +266,7 @@ pub(super) const SERVICE: Shape = Object(&[
     key("x-stead-sleep", Text),
     key("x-stead-docker-socket", Text),
     key("x-stead-snapshot-exclude", TEXT_OR_LIST),
+    key("x-stead-snapshot-include", TEXT_OR_LIST),
 ]);
 
 const EXTENDS: Shape = Object(&[key("service", Text), key("file", Path)]);

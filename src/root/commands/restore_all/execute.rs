@@ -102,13 +102,12 @@ async fn write_data(
 ) -> Result<Vec<String>, Failure> {
     let mut warnings = Vec::new();
     let paths: Vec<&Path> = plan.data.iter().map(|(path, _)| path.as_path()).collect();
-    let written = surroundings::written_paths(plan);
     for (path, item) in plan.downloads() {
+        let path = &surroundings::destination(plan, item, path)
+            .with_context(|| format!("failed to restore {}", path.display()))?;
         if restore.journal.completed.contains(path) {
             continue;
         }
-        stead_backup::local::paths::resolve(path, &written)
-            .with_context(|| format!("failed to restore {}", path.display()))?;
         surroundings::create_parents(plan, item)?;
         let download = restore.begin_download(path)?;
         let phase = format!("Restoring {} {}", item.noun(), item.name);

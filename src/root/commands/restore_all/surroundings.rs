@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::Context as _;
-use stead_backup::details::{Directory, Link};
+use stead_backup::details::{Directory, Link, Place};
 use stead_backup::local::directories::{create_like, create_within, set_like};
+use stead_backup::local::inventory;
 use stead_backup::local::links::{self, Resolved};
-use stead_backup::local::{inventory, paths};
-use stead_backup::manifest::{EXCLUDED_BY, Item, Status};
+use stead_backup::manifest::{Item, Status};
 use stead_backup::{Failure, Session, images};
 use stead_client::volume::guard;
 use stead_image::{Request, Store, StoreConfig};
@@ -27,7 +27,7 @@ pub(super) fn missing_disks(plan: &Plan<'_>) -> anyhow::Result<Vec<String>> {
     let items = plan.downloads().map(|(_, item)| *item).chain(lacking);
     let missing = items.filter_map(|item| {
         let disk = &plan.details.place(item)?.file_system;
-        follow(plan, Path::new(&item.host_path)).ok()?.missing_disk(&mounts, disk)
+        follow_own(plan, item, Path::new(&item.host_path), &[]).ok()?.missing_disk(&mounts, disk)
     });
     Ok(missing.collect())
 }
@@ -54,8 +54,27 @@ fn follow(plan: &Plan<'_>, path: &Path) -> io::Result<Resolved> {
     Resolved::new(path, &plan.links, &[])
 }
 
+/// Like [`follow`], and fails for a symlink below `dirs`, unless it led to the saved item.
+fn follow_own(plan: &Plan<'_>, it: &Item, path: &Path, dirs: &[PathBuf]) -> io::Result<Resolved> {
+    let place = plan.details.place(it).filter(|_| !it.snapshot.is_empty());
+    Resolved::accepting(path, &plan.links, place.map_or(&[], Place::accepted_links), dirs)
+}
+
+/// Returns the path to which an item is downloaded. That is its real path if the owner's symlink to
+/// it lies in another volume. Fails for any other symlink in a volume that tasks write.
+pub(super) fn destination(plan: &Plan<'_>, item: &Item, path: &Path) -> io::Result<PathBuf> {
+    let resolved = follow_own(plan, item, path, &written_paths(plan))?;
+    let mut own = plan.details.place(item).into_iter().flat_map(Place::accepted_links);
+    if own.all(|it| plan.links.contains(it)) {
+        return Ok(path.to_owned());
+    }
+    // The other volume lacks a symlink that it excludes.
+    resolved.missing.iter().try_for_each(links::create)?;
+    Ok(resolved.real)
+}
+
 /// Returns the real paths of the node's volumes that tasks write, restored or not.
-pub(super) fn written_paths(plan: &Plan<'_>) -> Vec<PathBuf> {
+fn written_paths(plan: &Plan<'_>) -> Vec<PathBuf> {
     let items = plan.data.iter().map(|(_, item)| *item).chain(plan.lacking());
     let written = items.filter(|item| item.readers.len() < item.jobs.len());
     let paths = written.map(|item| Path::new(&item.host_path)).filter(|path| path.is_absolute());
@@ -84,10 +103,11 @@ pub(super) fn create_links(plan: &Plan<'_>) -> io::Result<()> {
         let Some(place) = plan.details.place(item).filter(|it| !it.links.is_empty()) else {
             continue;
         };
-        let missing = match Resolved::new(Path::new(&item.host_path), &plan.links, &written) {
+        let mut missing = match follow_own(plan, item, Path::new(&item.host_path), &written) {
             Err(_) if item.snapshot.is_empty() => continue,
             resolved => resolved?.missing,
         };
+        missing.retain(|it| plan.links.contains(it));
         if !missing.is_empty() && (!item.snapshot.is_empty() || starts_empty(plan, item)) {
             for directory in place.parents.iter().chain(&place.own) {
                 create_like(&follow(plan, &directory.path)?.real, directory)?;
@@ -107,7 +127,7 @@ fn starts_empty(plan: &Plan<'_>, item: &Item) -> bool {
         plan.snapshot.is_some()
     } else {
         // The directory of a named volume may be only the mount point for a share.
-        item.reason.starts_with(EXCLUDED_BY) || item.definition["PluginID"] == NAMED_PLUGIN
+        item.is_excluded() || item.definition["PluginID"] == NAMED_PLUGIN
     };
     item.status == Status::Skipped
         && is_wanted
@@ -116,16 +136,17 @@ fn starts_empty(plan: &Plan<'_>, item: &Item) -> bool {
         && !inventory::is_system(path)
 }
 
-/// Resolves a path, unless a restored volume has put a symlink into it.
-fn real(plan: &Plan<'_>, path: &Path) -> anyhow::Result<PathBuf> {
+/// Resolves a path around `item`, unless a restored volume has put a task's symlink into it.
+fn real(plan: &Plan<'_>, item: &Item, path: &Path) -> anyhow::Result<PathBuf> {
     let restored: Vec<PathBuf> = plan.downloads().map(|(path, _)| resolve(path)).collect();
-    paths::resolve(path, &restored).with_context(|| format!("failed to create {}", path.display()))
+    let resolved = follow_own(plan, item, path, &restored);
+    Ok(resolved.with_context(|| format!("failed to create {}", path.display()))?.real)
 }
 
 /// Gives the parents of an item their former owners and modes, unless this host uses them otherwise.
 pub(super) fn create_parents(plan: &Plan<'_>, item: &Item) -> anyhow::Result<()> {
     for parent in plan.details.place(item).iter().flat_map(|place| &place.parents) {
-        let path = real(plan, &parent.path)?;
+        let path = real(plan, item, &parent.path)?;
         let apply = if is_scaffold(plan, parent) { set_like } else { create_like };
         apply(&path, parent).with_context(|| format!("failed to create {}", path.display()))?;
     }
@@ -146,7 +167,7 @@ fn is_scaffold(plan: &Plan<'_>, Directory { path, .. }: &Directory) -> bool {
 /// Creates the excluded volumes and directories, without data.
 pub(super) fn create_excluded(plan: &Plan<'_>) -> anyhow::Result<()> {
     for (path, item) in plan.downloads().filter(|(path, _)| path.is_dir()) {
-        create_within(&real(plan, path)?, path, &plan.details.excluded(item))
+        create_within(&real(plan, item, path)?, path, &plan.details.excluded(item))
             .with_context(|| format!("failed to create a directory in {}", path.display()))?;
     }
     for item in plan.lacking().filter(|item| starts_empty(plan, item)) {
@@ -157,7 +178,7 @@ pub(super) fn create_excluded(plan: &Plan<'_>) -> anyhow::Result<()> {
         create_parents(plan, item)?;
         let own = plan.details.place(item).and_then(|place| place.own.clone());
         let own = own.unwrap_or_else(|| Directory { mode: 0o755, ..Directory::default() });
-        create_like(&real(plan, path)?, &own)
+        create_like(&real(plan, item, path)?, &own)
             .with_context(|| format!("failed to create {}", path.display()))?;
     }
     Ok(())

@@ -18,6 +18,7 @@ use super::records::{self, Settings, item_view};
 use super::{former, losses, repository};
 use crate::Session;
 use crate::catalog::Catalog;
+use crate::cause::Cause;
 use crate::details::{Document, TaskImage};
 use crate::feature::Backups;
 use crate::history;
@@ -200,7 +201,7 @@ pub(crate) async fn accept(
     let items: Vec<_> = accepted.iter().flat_map(|it| &it.manifest.items).map(item_view).collect();
     let _configuring = cx.configuring.lock().await;
     for Document { manifest, .. } in &accepted {
-        if let Some(ended) = manifest.items.iter().find(|it| it.reason == verdict::ACCEPTED) {
+        if let Some(ended) = manifest.items.iter().find(|it| it.has_cause(Cause::Accepted)) {
             former::forget(store, ended.host_path.as_ref()).await?;
         }
     }

@@ -13,10 +13,15 @@ use stead_model::{AllocId, Job, JobKey, Node, Task, image_pin};
 
 use super::protocol::{Request, Selection};
 use super::remote::{call, images, is_unsupported};
+pub use super::stores::{Extent, Mount, Store};
 use super::{ImageRequest, WrittenItem, declared};
 use crate::feature::{Backups, target_directory};
 use crate::images::Tag;
+use crate::local::uses::{self, Source};
 use crate::manifest::JobRef;
+
+/// Number of files that [`stray_files`] lists of one container.
+pub const MAX_STRAY_FILES: usize = 64;
 
 /// Returns the default value if the node's version lacks the request.
 async fn optional<T: DeserializeOwned + Default>(
@@ -43,8 +48,50 @@ fn tag(task: &Task) -> Tag {
     }
 }
 
+/// Returns the data that `job` can write on the node.
+pub async fn stores(cx: &Backups, node: &Arc<Node>, job: &Job) -> NodeApiResult<Vec<Store>> {
+    let uses = declared::for_snapshot(cx, node, std::slice::from_ref(job));
+    let request = Request::Stores { job: uses::owner(job), target: target_directory(cx)?, uses };
+    match call(cx, node, request, drop).await {
+        Err(error) if is_unsupported(&error) => stores_of_older_node(cx, node, job).await,
+        result => result,
+    }
+}
+
+/// A node of 0.3.0 or 0.4.0 describes no contents, and omits the data that it would not copy.
+async fn stores_of_older_node(
+    cx: &Backups,
+    node: &Arc<Node>,
+    job: &Job,
+) -> NodeApiResult<Vec<Store>> {
+    let mut stores = BTreeMap::<String, Store>::new();
+    for (group, task) in image_pin::tasks(job) {
+        let tasks = [(group.name.clone(), task.name.clone())];
+        for found in written(cx, node, std::slice::from_ref(job), &job.key(), &tasks).await? {
+            let mount = |(job, group, writes), task: &str, extent| Mount {
+                job,
+                group,
+                task: task.to_owned(),
+                source: Source::Path(found.item.host_path.as_str().into()),
+                target: std::path::PathBuf::new(),
+                writes,
+                extent,
+                is_excluded: false,
+            };
+            let store = stores.entry(found.item.host_path.clone()).or_default();
+            let own = (uses::owner(job), group.name.clone(), true);
+            store.mounts.push(mount(own, &task.name, Extent::Whole));
+            store
+                .mounts
+                .extend(found.other_users.iter().map(|it| mount(it.clone(), "", Extent::Part)));
+            store.item = found.item;
+        }
+    }
+    Ok(stores.into_values().collect())
+}
+
 /// Like [`super::written_by`], with `jobs`.
-pub async fn written(
+pub(super) async fn written(
     cx: &Backups,
     node: &Arc<Node>,
     jobs: &[Job],
@@ -147,11 +194,19 @@ pub async fn select_image(
     Ok(Some(alias.reference))
 }
 
-/// Returns an example of the data that each container has outside its volumes, by the name of its task.
+/// Returns the files with data that the containers have outside their volumes, by the name of their
+/// task. Returns none from a node of 0.3.0.
 pub async fn stray_files(
     cx: &Backups,
     node: &Arc<Node>,
     containers: &[(AllocId, String)],
-) -> NodeApiResult<BTreeMap<String, String>> {
-    optional(cx, node, Request::StrayFiles(containers.to_vec())).await
+) -> NodeApiResult<BTreeMap<String, Vec<String>>> {
+    match call(cx, node, Request::StrayPaths(containers.to_vec()), drop).await {
+        Err(error) if is_unsupported(&error) => {
+            let examples: BTreeMap<String, String> =
+                optional(cx, node, Request::StrayFiles(containers.to_vec())).await?;
+            Ok(examples.into_iter().map(|(task, path)| (task, vec![path])).collect())
+        }
+        result => result,
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use stead_http::node_api::NodeApiResult;
@@ -11,6 +11,7 @@ use stead_model::AllocId;
 use stead_sys::error::split_hint;
 use stead_sys::file_system::FileSystem;
 
+use super::change::MAX_STRAY_FILES;
 use super::survey::{User, users, with_timeout};
 use super::{Local, failed};
 use crate::details::{Details, Directory, Place, TaskImage};
@@ -34,12 +35,17 @@ pub(super) async fn describe(
         // The hint is about starting tasks.
         let missing_disk = checked.err().map(|it| split_hint(&it).0.to_owned());
         let other_disk = local.client.other_disk(Path::new(&host_path)).await;
+        let writers = local.client.writers();
         let read = move || {
             let path = Path::new(&host_path);
             let mut parents: Vec<_> = path.ancestors().skip(1).filter_map(directory).collect();
             parents.reverse();
-            let (file_system, own) = (FileSystem::of(path)?, directory(path));
-            let links = links::read(path);
+            let (file_system, links) = (FileSystem::of(path)?, links::read(path));
+            // A task can change a symlink between the two walks.
+            let is_end = |real: &PathBuf| !links.is_empty() && links::lead_to(&links, path, real);
+            let own = directory(
+                &writers.resolve(path).ok().filter(is_end).unwrap_or_else(|| path.into()),
+            );
             Ok(Place {
                 node_id,
                 host_path,
@@ -113,11 +119,13 @@ async fn image(local: &Local<'_>, running: &User) -> Option<TaskImage> {
 pub(super) async fn stray_files(
     local: &Local<'_>,
     containers: Vec<(AllocId, String)>,
-) -> BTreeMap<String, String> {
-    let mut found = BTreeMap::new();
+) -> BTreeMap<String, Vec<String>> {
+    let mut found = BTreeMap::<_, Vec<_>>::new();
     for (alloc, task) in containers {
-        let path = local.client.stray_file(alloc.as_str(), &task).await;
-        found.extend(path.map(|path| (task, path)));
+        let paths = local.client.stray_files(alloc.as_str(), &task, MAX_STRAY_FILES).await;
+        if !paths.is_empty() {
+            found.entry(task).or_default().extend(paths);
+        }
     }
     found
 }

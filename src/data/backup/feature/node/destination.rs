@@ -99,7 +99,9 @@ pub(super) fn find<'a>(
         let place = wanted.place.as_ref().filter(|_| item.node_name == local.client.node().name);
         let recorded = place.map(|place| place.links.as_slice()).unwrap_or_default();
         writable.extend(local.client.writers().escaped_by(&entry.path));
-        let resolved = Resolved::new(&entry.path, recorded, &writable).map_err(failed(&action))?;
+        let accepted = place.map(Place::accepted_links).unwrap_or_default();
+        let resolved = Resolved::accepting(&entry.path, recorded, accepted, &writable)
+            .map_err(failed(&action))?;
         let real = resolved.real.clone();
         if wanted.only_if_lost && !is_lost(&real, item) {
             links.extend(resolved.missing);

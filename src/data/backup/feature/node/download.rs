@@ -18,7 +18,7 @@ use super::journal::{Entry, Operation};
 use super::patch::{Draft, Progress};
 use super::survey::Survey;
 use super::{Local, Repository, failed, in_volume, space, spared, stage};
-use crate::details::Link;
+use crate::details::{Link, Place};
 use crate::local::copier::check_space;
 use crate::local::links::{self, Resolved};
 use crate::local::{directories, paths};
@@ -161,8 +161,9 @@ fn create_parents(
         let volume = volume.ok_or(io::ErrorKind::InvalidInput)?;
         return directories::create_within(volume, Path::new(""), &piece.parents);
     }
+    let accepted = wanted.place.as_ref().map_or(&[][..], Place::accepted_links);
     for parent in wanted.place.iter().flat_map(|place| &place.parents) {
-        let real = Resolved::new(&parent.path, links, &survey.writable)?.real;
+        let real = Resolved::accepting(&parent.path, links, accepted, &survey.writable)?.real;
         let mut needed = links.iter().map(|link| &link.path).chain([&entry.path]);
         if needed.any(|path| path.starts_with(&real))
             && !all.iter().any(|it| real.starts_with(&it.entry.path))

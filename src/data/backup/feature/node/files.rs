@@ -2,13 +2,14 @@
 
 use std::io::{self, BufWriter, Write as _};
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
 use nix::errno::Errno;
 use serde::{Deserialize, Serialize};
+use stead_client::volume::writers::Writers;
 use stead_feature::calls::{json_body, within};
 use stead_feature::{decode, fail, respond};
 use stead_http::Body;
@@ -28,9 +29,8 @@ use super::{Local, Progress};
 use crate::browse::{live, parse_path};
 use crate::feature::{Backups, transfer};
 use crate::local::inventory::is_system;
-use crate::local::paths;
 use crate::local::uses::Use;
-use crate::manifest::{EXCLUDED_BY, Item, JobRef};
+use crate::manifest::{Item, JobRef};
 
 /// The last segment of the route.
 pub(crate) const ROUTE: &str = "files";
@@ -131,18 +131,18 @@ pub(super) async fn open(survey: &Survey, item: &Item, path: &str) -> NodeApiRes
     let volume = volume.ok_or_else(|| {
         fail(ErrorKind::NotFound, format!("{} has no current files", item.label()))
     })?;
-    if volume.real.is_none() && !volume.item.reason.starts_with(EXCLUDED_BY) {
+    if volume.real.is_none() && !volume.item.is_excluded() {
         let text = format!("failed to read {}: {}", item.label(), volume.item.reason);
         return Err(fail(ErrorKind::Conflict, text));
     }
-    let (root, writable) = (volume.path().to_owned(), Arc::clone(&survey.writable));
-    with_timeout(move || open_root(&root, &writable)?.open(&path))
+    let (root, writers) = (volume.path().to_owned(), survey.writers.clone());
+    with_timeout(move || open_root(&root, &writers)?.open(&path))
         .await
         .map_err(|it| unreadable(&it))
 }
 
-fn open_root(path: &Path, writable: &[PathBuf]) -> io::Result<Entry> {
-    let real = paths::resolve(path, writable)?;
+fn open_root(path: &Path, writers: &Writers) -> io::Result<Entry> {
+    let real = writers.resolve(path)?;
     if is_system(&real) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a job's data"));
     }

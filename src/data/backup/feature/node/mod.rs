@@ -35,6 +35,7 @@ mod snapshots;
 mod space;
 mod spared;
 mod stage;
+mod stores;
 mod survey;
 mod swap;
 mod test_restore;
@@ -228,6 +229,11 @@ async fn run(
     result
 }
 
+/// Returns the form that a leader of 0.4.0 expects.
+fn first_paths(found: impl IntoIterator<Item = (String, Vec<String>)>) -> Value {
+    found.into_iter().map(|(task, paths)| (task, json!(paths.first()))).collect()
+}
+
 async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
     Ok(match call {
         Request::Inventory { uses } => {
@@ -237,6 +243,9 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
             let is_used = |it: &Volume| it.uses.iter().any(|used| used.writes && used.job == job);
             let survey = survey::for_snapshot(local, uses, &is_used).await?;
             json!(written::select(&survey.volumes, &job, &tasks))
+        }
+        Request::Stores { job, target, uses } => {
+            json!(Box::pin(stores::list(local, &job, uses, target)).await?)
         }
         Request::Describe { paths, images } => {
             json!(describe::describe(local, paths, images).await?)
@@ -265,7 +274,8 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
         Request::Snapshot { id, selection } => json!(snapshots::take(local, &id, selection).await?),
         Request::Warm { id, selection } => json!(snapshots::warm(local, &id, selection).await?),
         Request::Unfit(selection) => json!(snapshots::unfit(local, selection).await?),
-        Request::StrayFiles(all) => json!(describe::stray_files(local, all).await),
+        Request::StrayPaths(all) => json!(describe::stray_files(local, all).await),
+        Request::StrayFiles(all) => first_paths(describe::stray_files(local, all).await),
         Request::Swap { id, ends_failed_update, .. } => {
             swap::swap(local, &id, ends_failed_update).await.map(|()| Value::Null)?
         }

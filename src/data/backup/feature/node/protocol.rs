@@ -78,6 +78,11 @@ pub(super) enum Request {
         tasks: Vec<(String, String)>,
         uses: Vec<Use>,
     },
+    Stores {
+        job: JobRef,
+        target: Option<PathBuf>,
+        uses: Vec<Use>,
+    },
     Describe {
         paths: Vec<String>,
         #[serde(default)]
@@ -125,6 +130,8 @@ pub(super) enum Request {
     },
     Unfit(Selection),
     /// Each container is the ID of its allocation with the name of its task.
+    StrayPaths(Vec<(AllocId, String)>),
+    /// The form of `StrayPaths` that a leader of version 0.4.0 sends. It gets one path of each task.
     StrayFiles(Vec<(AllocId, String)>),
     Swap {
         id: String,
@@ -176,6 +183,7 @@ impl Request {
         match self {
             Self::Inventory { .. } => "inventory",
             Self::Written { .. } => "written",
+            Self::Stores { .. } => "stores",
             Self::Describe { .. } => "describe",
             Self::Images(_) => "images",
             Self::LoadDump { .. } => "load-dump",
@@ -188,6 +196,7 @@ impl Request {
             Self::Snapshot { .. } => "snapshot",
             Self::Warm { .. } => "warm",
             Self::Unfit(_) => "unfit",
+            Self::StrayPaths(_) => "stray-paths",
             Self::StrayFiles(_) => "stray-files",
             Self::Swap { .. } => "swap",
             Self::Undo { .. } => "undo",
@@ -204,7 +213,9 @@ impl Request {
         match self {
             Self::Inventory { .. } | Self::Probe { .. } | Self::Pending => None,
             Self::Backup { .. } => Some(BACKUP_ID),
-            Self::Unfit(_) | Self::StrayFiles(_) => None,
+            Self::Unfit(_) | Self::StrayPaths(_) | Self::StrayFiles(_) | Self::Stores { .. } => {
+                None
+            }
             Self::Written { .. } | Self::Describe { .. } | Self::Copies => None,
             Self::Download { id, .. }
             | Self::Restore { id, .. }

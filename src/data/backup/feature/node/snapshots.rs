@@ -45,7 +45,7 @@ async fn select(local: &Local<'_>, selection: Selection) -> NodeApiResult<(Surve
     Ok((survey, selected))
 }
 
-fn entry_of(Volume { real, item, .. }: &Volume) -> Option<Entry> {
+pub(super) fn entry_of(Volume { real, item, .. }: &Volume) -> Option<Entry> {
     Some(Entry {
         path: real.clone()?,
         keep: item.excluded.clone(),

@@ -9,6 +9,7 @@ use serde_json::json;
 use stead_client::ClientEndpoint;
 use stead_client::volume::access::{DynamicVolume, RunningTask, is_on_network_share};
 use stead_client::volume::host::imported;
+use stead_client::volume::writers::Writers;
 use stead_driver::HostMount;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Allocation, JobType, image_volume};
@@ -55,6 +56,8 @@ pub(super) struct Survey {
 
     /// The paths that tasks can write, apart from the operating system's.
     pub writable: Arc<Vec<PathBuf>>,
+    /// Judges the symlinks in the path of a volume, as it does for a mount.
+    pub writers: Writers,
     /// The parent of new volumes.
     pub volumes_dir: PathBuf,
     targets: Vec<PathBuf>,
@@ -214,8 +217,8 @@ async fn take(
     dumps.order_by(|(one, ..), (other, ..)| one.name.cmp(&other.name));
     // The volumes of a paused container are saved instead, like those of a stopped one.
     dumps.retain(|(_, task, _)| purpose == Purpose::Backup && !task.handle.is_paused());
-    let mut survey =
-        Survey { volumes, dumps, writable, volumes_dir, targets: local.targets.clone() };
+    let (writers, targets) = (local.client.writers(), local.targets.clone());
+    let mut survey = Survey { volumes, dumps, writable, writers, volumes_dir, targets };
     // Outer volumes come first, because they pass their users on to the mounts within them.
     let mut pending: Vec<usize> = (0..survey.volumes.len()).collect();
     while let Some(index) =
@@ -437,9 +440,14 @@ async fn inspect(local: &Local<'_>, volume: &mut Volume, writable: &Arc<Vec<Path
     if volume.item.status != Status::Saved {
         return;
     }
-    let (path, writable) = (volume.path().to_owned(), Arc::clone(writable));
+    let (path, writers) = (volume.path().to_owned(), local.client.writers());
+    let writable = Arc::clone(writable);
     let found = with_timeout(move || {
-        let real = paths::resolve(&path, &writable)?;
+        let real = writers.resolve(&path)?;
+        // A manifest can mark only the symlinks to a directory as accepted, which a restore needs.
+        if real.is_file() {
+            paths::resolve(&path, &writable)?;
+        }
         // Reading a directory mounts it, if it is an automount point.
         drop(real.read_dir());
         Ok((paths::inspect(&real)?, is_on_network_share(&real), real))

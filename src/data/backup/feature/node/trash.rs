@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use stead_client::volume::writers::Writers;
 use stead_feature::{fail, now};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::Node;
@@ -20,7 +21,7 @@ use super::survey::Survey;
 use super::{Local, failed, journal, leftovers, patch, stage, swap};
 use crate::feature::Backups;
 use crate::local::copier::Pair;
-use crate::local::{inventory, paths};
+use crate::local::inventory;
 use crate::manifest::Item;
 
 /// Interval of the checks of the free space while the trash has entries.
@@ -138,9 +139,9 @@ pub(super) async fn stage(
         let held = stead_sys::tasks::cpu_bound(|| local.client.trash().hold(&entry_id, id));
         let record = held.map_err(|error| trash_error(&error))?;
         let (location, entry) = destination(survey, &record, elsewhere)?;
-        let (owned, writable) = (record.clone(), Arc::clone(&survey.writable));
+        let (owned, writers) = (record.clone(), local.client.writers());
         let action = format!("put back {}", record.entry.name);
-        let entry = blocking(move || check(entry, &owned, &writable)).await;
+        let entry = blocking(move || check(entry, &owned, &writers)).await;
         let entry = entry.map_err(failed(&action))?;
         let checked = local.client.check_disks(std::slice::from_ref(&entry.path)).await;
         checked.map_err(|cause| fail(ErrorKind::Conflict, cause))?;
@@ -221,8 +222,8 @@ fn destination(
 }
 
 /// Resolves the path of `entry`, and ensures that all data of `record` will be visible there.
-fn check(mut entry: Entry, record: &Record, writable: &[PathBuf]) -> io::Result<Entry> {
-    let real = paths::resolve(&entry.path, writable)?;
+fn check(mut entry: Entry, record: &Record, writers: &Writers) -> io::Result<Entry> {
+    let real = writers.resolve(&entry.path)?;
     if inventory::is_system(&real) || !entry.path.is_absolute() {
         return Err(io::Error::other(format!("{} is a system path", real.display())));
     }

@@ -1,4 +1,4 @@
-//! Selects the data that some tasks of a job can write, for the snapshot of an update.
+//! Selects the data that some tasks of a job can write, for a leader of 0.3.0 or 0.4.0.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::local::inventory::{Volume, is_excluded, is_system};
-use crate::local::uses::{Use, group_of, task_key};
+use super::stores::{Extent, Mount, mounts};
+use crate::local::inventory::Volume;
 use crate::manifest::{Item, JobRef, Status};
 
 /// Local data that the tasks can write.
@@ -26,29 +26,15 @@ pub(super) fn select(
     job: &JobRef,
     tasks: &[(String, String)],
 ) -> Vec<WrittenItem> {
-    let keys: Vec<String> = tasks.iter().map(|(group, task)| task_key(group, task)).collect();
-    let is_own = |used: &Use| used.job == *job && keys.contains(&used.task);
-    let is_written = |volume: &&Volume| {
-        let writes = |it: &Use| it.writes && is_own(it) && !is_excluded(it, &volume.item.name);
-        volume.item.status != Status::Skipped && volume.uses.iter().any(writes)
+    let is_own = |it: &Mount| {
+        it.job == *job && tasks.iter().any(|(group, task)| *group == it.group && *task == it.task)
     };
     let describe = |volume: &Volume| {
-        let is_part = |other: &&Volume| {
-            let offset = other.location().strip_prefix(volume.location());
-            offset.or_else(|_| other.path().strip_prefix(volume.path())).is_ok()
-        };
-        let others = volumes.iter().filter(is_part).flat_map(|part| &part.uses);
-        let is_parent = |other: &&Volume| {
-            let path = other.location();
-            path.is_absolute() && !is_system(path) && volume.location().starts_with(path)
-        };
-        let above = volumes.iter().filter(is_parent).flat_map(|parent| &parent.uses);
-        let others: BTreeSet<_> = others
-            .chain(above.filter(|used| used.writes))
-            .filter(|used| !is_own(used))
-            .map(|used| (used.job.clone(), group_of(used).to_owned(), used.writes))
-            .collect();
-        WrittenItem { item: volume.item.clone(), other_users: others.into_iter().collect() }
+        let (own, others): (Vec<_>, Vec<_>) = mounts(volumes, volume).into_iter().partition(is_own);
+        own.iter().find(|it| it.writes && it.extent == Extent::Whole && !it.is_excluded)?;
+        let others = others.into_iter().filter(|it| it.writes || it.extent != Extent::Parent);
+        let others: BTreeSet<_> = others.map(|it| (it.job, it.group, it.writes)).collect();
+        Some(WrittenItem { item: volume.item.clone(), other_users: others.into_iter().collect() })
     };
-    volumes.iter().filter(is_written).map(describe).collect()
+    volumes.iter().filter(|it| it.item.status != Status::Skipped).filter_map(describe).collect()
 }

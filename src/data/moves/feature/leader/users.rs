@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use stead_backup::cause::Cause;
 use stead_backup::local::inventory;
 use stead_backup::manifest::{self, JobRef, Status};
 use stead_model::bind_mount::bind_mounts;
@@ -202,7 +203,7 @@ pub(super) fn add_inventory(
                         intern(items, Item::new(&data.host_path, Kind::HostPath, &data.host_path));
                     items[item].is_project_file |= data.is_file && !writes;
                     user.uses.push(Use { item, writes });
-                } else if data.status == Status::Failed || data.reason == manifest::ANONYMOUS {
+                } else if data.status == Status::Failed || data.has_cause(Cause::Anonymous) {
                     let reason = format!("{} cannot be copied: {}", data.name, data.reason);
                     user.obstacle.get_or_insert(reason);
                 }

@@ -84,7 +84,7 @@ impl Groups {
         since: Index,
         observe: Option<Nanos>,
     ) -> NodeApiResult<()> {
-        self.observe(cx, store, since, observe, None).await
+        self.observe(cx, store, since, observe, Observer::new(Nanos::ZERO, steady())).await
     }
 
     /// Like [`Self::await_healthy`] for code that has never run here, which also fails by a crash loop.
@@ -95,7 +95,22 @@ impl Groups {
         since: Index,
         observe: Nanos,
     ) -> NodeApiResult<()> {
-        self.observe(cx, store, since, Some(observe), Some(since)).await
+        self.await_verdict_within(cx, store, since, observe, Nanos::ZERO).await
+    }
+
+    /// Like [`Self::await_verdict`], and health checks may fail during `grace`.
+    #[doc(hidden)]
+    pub async fn await_verdict_within(
+        &self,
+        cx: &Context,
+        store: &Store,
+        since: Index,
+        observe: Nanos,
+        grace: Nanos,
+    ) -> NodeApiResult<()> {
+        let mut observer = Observer::new(Nanos::ZERO, steady());
+        (observer.new_since, observer.grace) = (Some(since), grace);
+        self.observe(cx, store, since, Some(observe), observer).await
     }
 
     async fn observe(
@@ -104,12 +119,12 @@ impl Groups {
         store: &Store,
         since: Index,
         observe: Option<Nanos>,
-        new_since: Option<Index>,
+        observer: Observer,
     ) -> NodeApiResult<()> {
         let may_sleep =
             store.0.state().job(&self.job).is_some_and(|job| sleep::Settings::of(job).is_some());
         tokio::select! {
-            verdict = self.judge(store, since, observe, new_since) => verdict,
+            verdict = self.judge(store, since, observe, observer) => verdict,
             never = Box::pin(keep_awake(cx, &self.job)), if may_sleep => match never {},
         }
     }
@@ -119,11 +134,9 @@ impl Groups {
         store: &Store,
         since: Index,
         observe: Option<Nanos>,
-        new_since: Option<Index>,
+        mut observer: Observer,
     ) -> NodeApiResult<()> {
         let changes = store.0.watch().wait_for(&topics(&self.job));
-        let mut observer = Observer::new(Nanos::ZERO, steady());
-        observer.new_since = new_since;
         loop {
             let (verdict, canaries) = {
                 let state = store.0.state();
@@ -134,8 +147,8 @@ impl Groups {
                     return Ok(());
                 }
                 let mut view = view(&state, &job, since);
-                if new_since.is_some() && !self.names.is_empty() {
-                    // The failure of another group is not that of the new code.
+                if !self.names.is_empty() {
+                    // The failure of another group is not that of these.
                     view.deployment.take_if(|deployment| {
                         let mut own =
                             deployment.task_groups.iter().filter(|it| self.contains(it.0));

@@ -91,6 +91,7 @@ pub(super) async fn take_over(
             started: started_at.0,
             applied,
             is_judged: true,
+            ..Progress::default()
         },
         phase,
         scopes: vec![scope],

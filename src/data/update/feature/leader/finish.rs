@@ -55,6 +55,8 @@ pub(super) async fn record(
             }
             (Status::Applied | Status::Abandoned, false) => record.kept = Some(journal.clone()),
             (Status::Applied | Status::Failed, true) => record.kept = None,
+            // The earlier snapshot is no longer that of the last update.
+            (Status::RolledBack, false) if outcome.progress.offer.is_some() => record.kept = None,
             _ => {}
         }
         record.retry_at = match journal.run.status.as_str() {

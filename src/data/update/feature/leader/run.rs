@@ -30,6 +30,7 @@ const RETRY_TIME: Nanos = Nanos::from_secs(60);
 /// The stored request of the update in progress. Its change has the same ID.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "the stored form")]
 pub(crate) struct Update {
     #[serde(flatten)]
     pub journal: Journal,
@@ -38,6 +39,8 @@ pub(crate) struct Update {
     /// Whether the snapshot or the replaced data is deleted at the end.
     pub no_trash: bool,
     pub consent: Consent,
+    /// See [`Proposal::is_scheduled`].
+    pub is_scheduled: bool,
 }
 
 /// Returns the journal of an update that applies `statuses`.
@@ -156,6 +159,7 @@ async fn propose(cx: &Updates, store: &Store, update: &Update) -> NodeApiResult<
             operation: format!("{COPY_PREFIX}{}", kept.run.id),
             volumes: kept.volumes.into_iter().map(|(id, names)| (id.to_string(), names)).collect(),
             shared: kept.shared,
+            time: kept.run.started_at.0,
             ..Point::default()
         });
     } else {
@@ -171,6 +175,7 @@ fn proposal(store: &Store, update: &Update, mut before: Version) -> Proposal {
         origin: Origin::Update,
         consent: update.consent.clone(),
         no_trash: update.no_trash,
+        is_scheduled: update.is_scheduled,
         page: "updates".to_owned(),
         ..Proposal::default()
     };

@@ -228,7 +228,7 @@ async fn consider(cx: &Updates, store: &Store, job: &Job, wake: &mut Wake) -> No
         wake.jobs.push(key);
         return Ok(());
     }
-    run::start(cx, store, &run::journal(job, &statuses)).await
+    run::start(cx, store, &run::Update { is_scheduled: true, ..run::journal(job, &statuses) }).await
 }
 
 /// Whether an update starts at [`ImageStatus::apply_after`].

@@ -24,7 +24,7 @@ const MAX_DIFFS: usize = 10;
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let (view, mut page) = frame(cx, "History").await?;
     let events = cx.api.call(for_app(cx, api::history())).await?;
-    let progress = progress::latest(cx, &view.summary.version).await;
+    let progress = progress::latest(cx, Some(&view)).await;
     if progress.is_some() {
         page = page.refresh(progress::REFRESH_INTERVAL);
     }
@@ -62,7 +62,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
     }))
 }
 
-fn button(cx: &Context, view: &View, label: &str) -> Action {
+pub(super) fn button(cx: &Context, view: &View, label: &str) -> Action {
     let action = Action::new(label, url(cx, "/undo")).icon(Icon::REVERT).small();
     action.target(change::DIALOG).allowed(may_edit(cx, view))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use maud::{Markup, html};
 use serde_json::Value;
 use stead_api_client::v1;
-use stead_compose::record::{Version, View};
+use stead_compose::record::View;
 use stead_model::acl::{Capability, Permission};
 use stead_model::container::Container;
 use stead_sys::sort::Order as _;
@@ -36,12 +36,12 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (view, assessed, mut page) = match assessed_frame(cx, "Overview").await {
         // A new project has no record until its first change is deployed.
         Err(error) if error.is_not_found() => {
-            let body = progress::latest(cx, &Version::default()).await.ok_or(error)?;
+            let body = progress::latest(cx, None).await.ok_or(error)?;
             return Ok(Page::new(Section::JOBS, id).refresh(progress::REFRESH_INTERVAL).body(body));
         }
         found => found?,
     };
-    let progress = progress::latest(cx, &view.summary.version).await;
+    let progress = progress::latest(cx, Some(&view)).await;
     let (held_commit, repository) = crate::pages::git::project_card(cx, &view).await;
     let standby = crate::pages::standby::card(cx).await;
     if progress.is_some() {

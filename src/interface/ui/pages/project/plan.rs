@@ -73,7 +73,7 @@ pub(super) fn risks(all: &[Risk]) -> Markup {
     html! { @if !all.is_empty() { (notice(Tone::Bad, &format!("Confirm {}", format::count(all.len(), "risk")), &body)) } }
 }
 
-/// Names the services that get new code, and the data that is copied or replaced.
+/// Names the services that get new code, and the effect on each store.
 pub(super) fn code_and_data(plan: &Plan) -> Markup {
     let names =
         |all: &BTreeSet<String>| format::truncate(&Vec::from_iter(all.clone()).join(", "), 600);
@@ -91,6 +91,13 @@ pub(super) fn code_and_data(plan: &Plan) -> Markup {
             (Some(_), true) => { p { "The data stays as it is." } }
             (None, false) => { p { "A snapshot of " strong { (names(&plan.data)) } " is taken first." } }
             (None, true) => {}
+        }
+        @if !plan.stores.is_empty() {
+            ul {
+                @for it in &plan.stores {
+                    li { strong { (format::truncate(&it.name, 200)) } ": " (prose(&it.describe())) }
+                }
+            }
         }
         @if plan.preview.version > 0 && !plan.new_code.is_empty() {
             p { @if plan.target.is_some() { "Other" } @else { "New" } " code starts in " strong { (names(&plan.new_code)) } "." }

@@ -3,19 +3,20 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
-use stead_compose::record::Version;
+use stead_compose::record::{Version, View};
 use stead_plan::api::{self, Progress, Status};
 
-use super::{for_app, message, nanos, url};
+use super::{for_app, history, message, nanos, url};
 use crate::context::Context;
 use crate::html::{Tone, format, notice};
 
 /// The list of changes has no blocking query.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Returns the notice about the requested project, whose version is `current`. After a failed
-/// request there is none, so that the project is still shown.
-pub(super) async fn latest(cx: &Context, current: &Version) -> Option<Markup> {
+/// Returns the notice about the requested project, which has no `view` before its first version.
+/// After a failed request there is none, so that the project is still shown.
+pub(super) async fn latest(cx: &Context, view: Option<&View>) -> Option<Markup> {
+    let current = &view.map(|it| it.summary.version.clone()).unwrap_or_default();
     let all = cx.api.call(for_app(cx, api::changes())).await.ok()?;
     let change = all.iter().find(|it| it.status == Status::Running).or_else(|| all.first())?;
     let (tone, title) = heading(change, current)?;
@@ -25,6 +26,9 @@ pub(super) async fn latest(cx: &Context, current: &Version) -> Option<Markup> {
             @if current.number == 0 {
                 a.button.small href="/ui/apps/new" { "Add it again" }
             } @else {
+                @if let Some((view, offer)) = view.zip(change.offer) {
+                    (history::button(cx, view, "Return the data too").field("to", offer.version.to_string()))
+                }
                 a.button.small href=(url(cx, "/logs")) { "Read the logs" }
                 a.button.small href=(url(cx, "/history")) { "See what changed" }
             }
@@ -40,6 +44,7 @@ fn heading(change: &Progress, current: &Version) -> Option<(Tone, &'static str)>
         Status::Applied | Status::Held | Status::Superseded => return None,
         Status::Refused => (Tone::Warning, "The last change was not applied", 0),
         Status::Failed => (Tone::Bad, "The last change failed", 0),
+        Status::RolledBack if change.is_down => (Tone::Bad, "The app is down after a rollback", 1),
         Status::RolledBack => (Tone::Warning, "The last change failed, and was rolled back", 1),
         Status::Abandoned => (Tone::Bad, "The last change and its rollback failed", 1),
     };

@@ -155,7 +155,7 @@ impl<'a> Run<'a> {
     async fn follow(&mut self) -> NodeApiResult<()> {
         let (store, id, mut shown) = (self.store, self.current.change.clone(), String::new());
         let change = loop {
-            let change = journal::follow(store, &id, |it| it.progress.text != shown).await?;
+            let mut change = journal::follow(store, &id, |it| it.progress.text != shown).await?;
             if self.current.is_project && self.record.has_project(store)? {
                 let created = |it: &mut Record| {
                     (it.has_created_project, it.values, it.domains) =
@@ -166,8 +166,19 @@ impl<'a> Run<'a> {
             if change.progress.status != Status::Running {
                 break change;
             }
-            shown = change.progress.text;
+            shown.clone_from(&change.progress.text);
             self.log(&format!("==> {shown}")).await;
+            if change.is_verifying() {
+                let verdict = journal::follow(store, &id, |_| false);
+                tokio::select! {
+                    biased;
+                    ended = verdict => break ended?,
+                    () = Box::pin(self.await_next_commit()) => {}
+                }
+                change.progress.status = Status::RolledBack;
+                change.progress.text = stead_change::describe_rollback(&change, None);
+                break change;
+            }
         };
         let state = match change.progress.status {
             Status::Applied => {
@@ -189,6 +200,26 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    /// Waits until a person, a webhook or a poll has a commit other than this deployment's.
+    async fn await_next_commit(&self) {
+        let (store, path, topics) = (self.store, self.record.storage_path(), [self.record.topic()]);
+        let request = || record::read(store, &path).ok().and_then(|it| it.request);
+        let interval = match self.record.poll_seconds {
+            seconds if seconds > 0 && !self.record.is_paused => Duration::from_secs(seconds),
+            _ => Duration::MAX,
+        };
+        let mut remote = self.record.remote.clone();
+        while store.wait_for(&topics, interval, |_| request()).await.is_none() {
+            if remote
+                .head(self.git)
+                .await
+                .is_ok_and(|it| it != self.deployment.commit && it != self.record.seen)
+            {
+                return;
+            }
+        }
+    }
+
     /// Records the jobs that a rollback has stopped, and describes the state after it.
     async fn note_rollback(&self, change: &Journal) -> NodeApiResult<&'static str> {
         let state = self.store.0.state();
@@ -199,6 +230,7 @@ impl<'a> Run<'a> {
         record::update(self.git, &self.record, |it| it.halted.extend(halted)).await?;
         Ok(match (running.is_empty(), running.iter().all(|job| is_up(&state, &job.key()))) {
             (true, _) => "The changed jobs are stopped",
+            (false, false) if change.is_verifying() => "The previous commit is back",
             (false, false) => "The previous commit is back, but is not healthy",
             (false, true) if self.current.is_project => "The previous commit is running",
             (false, true) => "The previous versions are running",

@@ -29,8 +29,8 @@ use super::blocks::Blocks;
 use super::{Feed, HostPort, JobPort, LanLink, Placement, Query};
 use crate::feature::protection;
 
-/// The kinds of the leases that take a job to another node.
-const MOVE_KINDS: [&str; 2] = ["move", "failover"];
+/// The kinds of the leases that last until their job runs again. Its requests wait meanwhile.
+const AWAITED_KINDS: [&str; 3] = ["move", "failover", "image update"];
 
 /// Returns whether tags define a route, or may once their variables are interpolated.
 pub(crate) fn may_route(tags: &[String], traefik: bool) -> bool {
@@ -71,7 +71,7 @@ pub(crate) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Optio
     feed.nodes = node_addresses(state);
     let moves = Lease::all(state)
         .into_iter()
-        .filter(|it| MOVE_KINDS.contains(&it.kind.as_str()) && !it.is_stuck);
+        .filter(|it| AWAITED_KINDS.contains(&it.kind.as_str()) && !it.is_stuck);
     feed.moving_jobs = moves.flat_map(|lease| lease.jobs).collect();
     Some(feed)
 }

@@ -17,7 +17,7 @@ use stead_sys::text::excerpt;
 use crate::catalog::Catalog;
 use crate::feature::node::Wanted;
 use crate::local::uses::owner;
-use crate::manifest::{EXCLUDED_BY, Item, Kind, Status};
+use crate::manifest::{Item, Kind, Status};
 use crate::placement::{self, Users};
 use crate::request::Request;
 use crate::selection::{self, Selection, SelectionError};
@@ -45,7 +45,7 @@ pub(super) fn wanted(
             let job =
                 job.filter(|job| item.kind == Kind::Volume && item.jobs.contains(&owner(job)))?;
             let was_directory = place.as_ref().is_some_and(|it| it.own.is_some());
-            let starts_empty = (item.is_dumped || item.reason.starts_with(EXCLUDED_BY))
+            let starts_empty = (item.is_dumped || item.is_excluded())
                 && (was_directory || !item.definition.is_null());
             (item.status == Status::Saved || starts_empty).then(|| !is_project_file(job, item))?
         };
