@@ -1,4 +1,4 @@
-//! The texts with which a change ends. They say what has happened to each store.
+//! Formats the result of a change, with the outcome for each store.
 //!
 //! Pure: no I/O, clock or randomness.
 

@@ -209,8 +209,8 @@ impl Selection<'_> {
     }
 }
 
-/// Selects the groups that stop for a snapshot: those that use the data, and end anyway. Other
-/// writers are only frozen, unless a task has asked to stop with its dependencies.
+/// Selects the groups that stop for a snapshot: those that use the data and are replaced or
+/// removed. Other writers are frozen, unless `stops_all` or a `dependencies` policy stops them too.
 pub(crate) fn select_stopped(scope: &mut Scope, job: &Job, renewed: &Tasks, stops_all: bool) {
     if scope.halted.is_empty() {
         return;
