@@ -17,4 +17,4 @@ mod mock;
 mod raw_exec;
 mod spawner;
 mod start_errors;
-mod support;
+pub(crate) mod support;

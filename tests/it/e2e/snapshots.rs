@@ -48,8 +48,9 @@ fn starts(agent: &Agent, alloc: &str) -> Vec<String> {
     })
 }
 
+/// A killed task whose shim is gone remains a zombie until init reaps it.
 fn is_alive(pid: &str) -> bool {
-    Path::new("/proc").join(pid).exists()
+    crate::driver::support::is_running(pid.parse().unwrap())
 }
 
 fn write(agent: &Agent, name: &str, text: &str) -> String {
