@@ -210,7 +210,8 @@ fn grants_take_effect_at_once(cluster: &Cluster, warning: &str) {
     let block = "vault {\npolicies = [\"bank_ro\", \"unknown\"]\nchange_mode = \"signal\"\n}";
     assert!(!cluster.submit(&job("unused", block, "")).contains("stead vault"));
     let unused = Task::of(agent, "default/unused");
-    unused.await_running(agent, 0);
+    // The shell writes this once it has a handler for the signal.
+    stead_testkit::lab::eventually("the task has started", || unused.file(agent, "local/token"));
     let stored = api(agent, "/v1/job/unused");
     assert_eq!(
         stored["TaskGroups"][0]["Tasks"][0]["Vault"]["Policies"],
