@@ -29,6 +29,7 @@ mod golden;
 mod homelab;
 mod image;
 mod ingress;
+mod inventory;
 mod jobs;
 mod lifecycle;
 mod limits;

@@ -182,6 +182,12 @@ pub fn of_instance(job: &Job, group: &TaskGroup, index: u64) -> Vec<NamedUse> {
     uses
 }
 
+/// Expands the variables of a task that do not depend on its node. Each other one becomes `*`.
+#[doc(hidden)]
+pub fn expand(job: &Job, group: &TaskGroup, task: &Task, index: u64, text: &str) -> String {
+    Scope { job, group, task, index }.expand(text, true)
+}
+
 /// The variables of one task that do not depend on its node.
 struct Scope<'a> {
     job: &'a Job,

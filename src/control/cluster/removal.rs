@@ -59,6 +59,8 @@ fn refusal(node: &NodeId) -> String {
 
 /// Fails if the key with this fingerprint is revoked.
 pub(crate) fn check_key(state: &State, key: &str) -> Result<(), RpcError> {
+    let checked = state.check_records::<RevokedKey>(key).map_err(ServerError::from);
+    checked.map_err(|error| RpcError::new(ErrorKind::Denied, error.to_string()))?;
     match state.record::<RevokedKey>(key) {
         Some(revoked) => Err(RpcError::new(ErrorKind::Denied, refusal(&revoked.value.node))),
         None => Ok(()),
@@ -67,6 +69,7 @@ pub(crate) fn check_key(state: &State, key: &str) -> Result<(), RpcError> {
 
 /// Fails if the node may not register.
 pub(crate) fn check_node(state: &State, node: &NodeId) -> Result<(), ServerError> {
+    state.check_records::<RemovedNode>(node.as_str())?;
     match state.record::<RemovedNode>(node.as_str()) {
         Some(_) => Err(ServerError::Invalid(refusal(node))),
         None => Ok(()),

@@ -9,16 +9,18 @@ use stead_model::csi;
 use stead_model::host_volume::{HostVolume, TaskGroupClaim};
 use stead_model::usage::NodeUsage;
 use stead_model::volume_claim::VolumeClaims;
-use stead_model::volume_use::NamedVolumeUser;
+use stead_model::volume_use::{NamedVolumeUser, has_volumes};
 use stead_model::{
     AllocId, Allocation, Evaluation, Index, Job, JobKey, Node, NodeId, TaskGroup, Timestamp,
     project,
 };
 use stead_scheduler::{Config, Input, Lookup, NodeSet};
-use stead_state::{State, Table};
+use stead_state::host_volumes::record_key;
+use stead_state::{ApplyError, State, Table};
 
 use crate::Server;
 use crate::gate::Gate;
+use crate::lease::hold::{Held, Hold};
 
 /// A state snapshot that implements the scheduler's lookups.
 #[derive(Debug, Clone)]
@@ -26,9 +28,11 @@ pub(crate) struct SchedulerView(pub(crate) Arc<State>, Rules);
 
 /// The results of the lookups that are not in the state.
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "independent rules")]
 struct Rules {
     pins_image_volumes: bool,
     allows_handovers: bool,
+    has_holds: bool,
 }
 
 impl Lookup for SchedulerView {
@@ -106,6 +110,10 @@ impl Lookup for SchedulerView {
         newest.map(|alloc| alloc.node_id.clone())
     }
 
+    fn held(&self, job: &Job) -> Held {
+        if self.1.has_holds { Hold::on(&self.0, job) } else { Held::NOTHING }
+    }
+
     fn csi_plugin(&self, id: &str) -> Option<csi::Plugin> {
         self.0.csi_plugin(id)
     }
@@ -114,7 +122,22 @@ impl Lookup for SchedulerView {
 impl SchedulerView {
     pub(crate) fn new(state: Arc<State>, server: &Server) -> Self {
         let allows_handovers = server.is_open(Gate::HANDOVERS);
-        Self(state, Rules { pins_image_volumes: server.has_strict_volumes(), allows_handovers })
+        let pins_image_volumes = server.has_strict_volumes();
+        Self(state, Rules { pins_image_volumes, allows_handovers, has_holds: true })
+    }
+
+    /// Returns the view of a dry run, whose result must hold after the current operation too.
+    pub(crate) fn without_holds(state: Arc<State>, server: &Server) -> Self {
+        let Self(state, rules) = Self::new(state, server);
+        Self(state, Rules { has_holds: false, ..rules })
+    }
+
+    /// Fails if a record that could tie the job to its data cannot be decoded.
+    pub(crate) fn check_records(&self, job: &Job) -> Result<(), ApplyError> {
+        if job.task_groups.iter().any(has_volumes) {
+            self.0.check_records::<HostVolume>(&record_key(&job.namespace, ""))?;
+        }
+        self.0.check_volume_claims(&VolumeClaims::owner(job))
     }
 
     /// Whether the job, or any evaluation or allocation of it, exists.

@@ -3,6 +3,7 @@
 //! | Fault | Detection |
 //! |---|---|
 //! | A count above the scheduler's limits | Checked before scheduling |
+//! | A claim or volume that cannot be decoded | Checked before scheduling |
 //! | A panic | Caught |
 //! | Out of memory, a stack overflow or a hang | A marker file that outlives the process |
 //!
@@ -30,6 +31,8 @@ use stead_scheduler::reconcile::reason;
 use stead_scheduler::{Input, Outcome, limits};
 use stead_state::{Operation, State};
 use stead_sys::crash::panic_message;
+
+use crate::lease::hold::Hold;
 
 /// Number of marked attempts that must end the process before the job is set aside. One could be a
 /// power cut.
@@ -73,7 +76,7 @@ pub(crate) fn earlier_cause(state: &State, eval: &Evaluation) -> Option<String> 
 
 /// Returns the operation that finishes `eval` without the scheduler. It stops the allocations of a
 /// stopped or purged job. For any other job it fails the evaluation with `cause`, and stops only
-/// the allocations that a drain or an operator has marked for stopping.
+/// the allocations that a drain or an operator has marked for stopping, or that an operation holds.
 pub(crate) fn fallback(state: &State, eval: &Evaluation, cause: &str, now: Timestamp) -> Operation {
     let key = eval.job_key();
     let job = state.job(&key).filter(|job| !job.is_stopped());
@@ -83,6 +86,7 @@ pub(crate) fn fallback(state: &State, eval: &Evaluation, cause: &str, now: Times
         let description = match job {
             None => reason::NOT_NEEDED,
             Some(_) if alloc.desired_transition.should_migrate() => reason::MIGRATING,
+            Some(job) if let Some(reason) = Hold::on(state, job).reason(alloc) => reason,
             Some(_) => continue,
         };
         let mut stopped = alloc.detached();

@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use super::error::ServerError;
 use super::leader::evals;
 use super::leader::evals::eval_broker::{Delivery, WaiterId};
+use super::lease::Lease;
 use super::scheduler_view::SchedulerView;
 use super::set_aside::{self, CrashMarker};
 use super::{Server, now, scheduler_config};
@@ -81,6 +82,8 @@ async fn process(server: &Server, eval: &Arc<Evaluation>) -> Result<(), ServerEr
             // The evaluation was cancelled or garbage-collected in the meantime.
             return Ok(());
         };
+        // It may hold the job. The evaluation is retried, because the leader soon deletes such a lease.
+        state.check_records::<Lease>("")?;
         let snapshot = SchedulerView::new(state, server);
         let outcome = match decide_stored(server, &snapshot, &current) {
             Ok(outcome) => outcome,
@@ -138,6 +141,9 @@ fn decide(
     eval: &Evaluation,
     job: Option<Arc<Job>>,
 ) -> Result<Outcome, String> {
+    if let Some(job) = job.as_ref().filter(|job| !job.is_stopped()) {
+        snapshot.check_records(job).map_err(|error| ServerError::from(error).to_string())?;
+    }
     let config = scheduler_config(&snapshot.0);
     let input = snapshot.input(eval, job, &config, &server.inner.node_sets);
     let start = stead_sys::clock::monotonic();
@@ -277,7 +283,9 @@ impl Server {
     pub(crate) fn plan_ahead(&self, job: &Arc<Job>, eval: &Evaluation) -> Option<FirstPlan> {
         let snapshot = SchedulerView::new(self.state(), self);
         let is_paused = scheduler_config(&snapshot.0).pause_eval_broker;
-        if !self.is_leading() || is_paused || snapshot.has_job(&job.key()) {
+        // A hold depends on the job's index, which is not known yet.
+        let is_leased = Lease::of_job(&snapshot.0, &job.key()).is_some();
+        if !self.is_leading() || is_paused || is_leased || snapshot.has_job(&job.key()) {
             return None;
         }
         let outcome = decide(self, &snapshot, eval, Some(Arc::clone(job))).ok()?;

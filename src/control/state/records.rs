@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stead_model::Index;
 
-use super::command::RowTable;
+use super::command::{ApplyError, RowTable};
 use super::key::Table;
 use super::row::Row;
 use super::tables::State;
@@ -59,6 +59,14 @@ fn decode<T: Record>(key: &str, row: &Row) -> Option<Stored<T>> {
     Some(Stored { key: key.to_owned(), value, modify_index: row.modify_index })
 }
 
+pub(crate) fn invalid(row_key: &str) -> ApplyError {
+    ApplyError::Conflict(format!(
+        "invalid record `{}`; hint: if a later version of stead has written it, run that version on \
+         every server",
+        row_key.escape_debug()
+    ))
+}
+
 impl State {
     /// Returns one record.
     pub fn record<T: Record>(&self, key: &str) -> Option<Stored<T>> {
@@ -73,6 +81,24 @@ impl State {
         let rows = self.plain(RECORD_TABLE).range::<_, Arc<str>>(range);
         rows.take_while(move |(key, _)| key.starts_with(&start))
             .filter_map(|(key, row)| decode(&key[T::PREFIX.len()..], row))
+    }
+
+    /// Returns the keys with this `prefix` of the records that [`Self::records`] omits, because they
+    /// cannot be decoded.
+    #[doc(hidden)]
+    pub fn invalid_records<T: Record>(&self, prefix: &str) -> Vec<String> {
+        let start = T::row_key(prefix);
+        let range = (Bound::Included(Arc::from(start.as_str())), Bound::Unbounded);
+        let rows = self.plain(RECORD_TABLE).range::<_, Arc<str>>(range);
+        let own = rows.take_while(|(key, _)| key.starts_with(&start));
+        let invalid = own.filter(|(key, row)| decode::<T>(key, row).is_none());
+        invalid.map(|(key, _)| key[T::PREFIX.len()..].to_owned()).collect()
+    }
+
+    /// Fails if one of these records cannot be decoded. Call it before acting on their absence.
+    #[doc(hidden)]
+    pub fn check_records<T: Record>(&self, prefix: &str) -> Result<(), ApplyError> {
+        self.invalid_records::<T>(prefix).first().map_or(Ok(()), |it| Err(invalid(&T::row_key(it))))
     }
 
     /// Returns the index of the last change to any record, and at least 1.
@@ -110,5 +136,10 @@ mod tests {
         let found = state.record::<Sample>("b").unwrap();
         assert_eq!((found.value.size, found.modify_index), (4, 4));
         assert!(state.record::<Sample>("a").is_none());
+        assert!(state.check_records::<Sample>("").is_ok());
+        let row = Row::new(json!({ "size": "large" }), 1, 6).unwrap();
+        state.insert_row(RECORD_TABLE, "sample/c".into(), row);
+        assert!(state.check_records::<Sample>("a/").is_ok());
+        assert_eq!(state.check_records::<Sample>(""), Err(invalid("sample/c")));
     }
 }

@@ -6,7 +6,7 @@
 use stead_model::volume_claim::VolumeClaims;
 use stead_model::{Index, JobKey};
 
-use super::command::RowTable;
+use super::command::{ApplyError, RowTable};
 use super::key::job_row_key;
 use super::tables::State;
 
@@ -19,6 +19,15 @@ pub fn volume_claims_key(owner: &JobKey) -> String {
 }
 
 impl State {
+    /// Fails if the job's claims cannot be decoded, so that [`Self::volume_claims`] would return none.
+    #[doc(hidden)]
+    pub fn check_volume_claims(&self, owner: &JobKey) -> Result<(), ApplyError> {
+        let key = volume_claims_key(owner);
+        let row = self.row(VOLUME_CLAIMS_TABLE, &key);
+        let decoded = row.map(|row| stead_sys::json::from_ref::<VolumeClaims>(&row.value));
+        decoded.transpose().map(drop).map_err(|_| super::records::invalid(&key))
+    }
+
     /// Returns a job's stored claims and the modify index of their row, which is 0 without a row.
     pub fn volume_claims(&self, owner: &JobKey) -> (VolumeClaims, Index) {
         let row = self.row(VOLUME_CLAIMS_TABLE, &volume_claims_key(owner));

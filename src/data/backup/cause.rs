@@ -5,7 +5,7 @@
 
 use crate::manifest::{
     ABSENT, ACCEPTED, AGENT_DIR, ANONYMOUS, DUMPED, EXCLUDED_BY, IDLE_NODE, IN_MEMORY, LINKED,
-    LOST, MISSING, NOT_COVERED, RETIRED, SPECIAL_FILE, SYSTEM_PATH, TARGET,
+    LOST, MISSING, NOT_COVERED, RETIRED, SPECIAL_FILE, SYSTEM_PATH, TARGET, UNCONFINED,
 };
 
 /// A cause on which a decision depends.
@@ -31,10 +31,12 @@ pub enum Cause {
     SpecialFile,
     SystemPath,
     Target,
+    /// The files of a `raw_exec` task outside its volumes.
+    Unconfined,
 }
 
 /// A text precedes those with which it starts.
-const TEXTS: [(Cause, &str); 16] = [
+const TEXTS: [(Cause, &str); 17] = [
     (Cause::Absent, ABSENT),
     (Cause::Accepted, ACCEPTED),
     (Cause::AgentDir, AGENT_DIR),
@@ -51,6 +53,7 @@ const TEXTS: [(Cause, &str); 16] = [
     (Cause::SpecialFile, SPECIAL_FILE),
     (Cause::SystemPath, SYSTEM_PATH),
     (Cause::Target, TARGET),
+    (Cause::Unconfined, UNCONFINED),
 ];
 
 impl Cause {
@@ -81,7 +84,7 @@ impl Cause {
     pub fn is_intended(self) -> bool {
         self.is_exclusion()
             || self.is_no_data()
-            || matches!(self, Self::Dumped | Self::IdleNode | Self::Retired)
+            || matches!(self, Self::Dumped | Self::IdleNode | Self::Retired | Self::Unconfined)
     }
 }
 

@@ -48,6 +48,7 @@ pub(crate) const TARGET: &str = "it is the backup's target";
 pub(crate) const AGENT_DIR: &str = "it is the agent's own directory";
 pub(crate) const SPECIAL_FILE: &str = "it is a socket or a device";
 pub(crate) const LINKED: &str = "it is a symlink within another volume, which has its data";
+pub(crate) const UNCONFINED: &str = "their paths are unknown, because the task has no isolation";
 pub(crate) const IN_MEMORY: &str = "it is on tmpfs";
 /// Start of the reason of an item whose data has disappeared.
 pub(crate) const MISSING: &str = "it is missing";

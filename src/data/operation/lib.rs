@@ -4,7 +4,7 @@
 //! - `machine` decides on leases, retries, deadlines and cancellation. `simulation` tests both.
 //! - [`fencing`] decides for how long a node may run a job with automatic failover.
 //! - [`health`] decides whether a job works.
-//! - [`feature`] runs the machine on the leader, and stops, starts and observes jobs.
+//! - [`feature`] runs the machine on the leader, and holds, edits and observes jobs.
 //!
 //! The crates `backup`, `update` and `moves` perform the phases and store the journals.
 

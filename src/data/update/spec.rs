@@ -1,8 +1,8 @@
 //! The changes that updates make to a job's specification.
 //!
 //! An updated task has an `image` with a digest, and [`FROM_META`] with the image of its job file.
-//! A group that is stopped for a snapshot has count 0, and [`PAUSED_META`] with its real count.
-//! Each version therefore has all that is needed to run it again.
+//! In the versions that 0.4.0 and earlier have stored, a group that was stopped for a snapshot has
+//! count 0, and [`PAUSED_META`] with its real count.
 //!
 //! Pure: no I/O, clock or randomness.
 
@@ -70,9 +70,11 @@ pub fn apply_pins(job: &mut Job, pins: &[Pin]) -> Vec<String> {
     warnings
 }
 
-/// Stops all groups.
+/// Stops all groups as 0.4.0 did. An operation now holds them in its lease.
 pub fn pause(job: &mut Job) {
-    stead_change::pause(job, |_| true);
+    for group in job.task_groups.iter_mut().filter(|it| it.count > 0) {
+        group.meta.insert(PAUSED_META.to_owned(), std::mem::take(&mut group.count).to_string());
+    }
 }
 
 /// Returns whether [`pause`] has stopped a group.

@@ -7,37 +7,16 @@
 
 use std::path::Path;
 
-use stead_model::bind_mount::{is_file_name, items};
-use stead_model::csi::{self, Usage};
+use stead_inventory::{Kind, Mount};
+use stead_model::bind_mount::is_file_name;
+use stead_model::csi::Usage;
 use stead_model::handover::{self, OVERLAP_META};
 use stead_model::host_volume::{MULTI_WRITER, SINGLE_WRITER};
-use stead_model::named_volume::Backing;
-use stead_model::volume_use::VolumeUse;
-use stead_model::{AllocMetric, Job, Node, TaskGroup, glob, host_data};
+use stead_model::{AllocMetric, Job, Node, TaskGroup, glob};
 
 use super::generic::PlanBuilder;
 use super::reconcile::PlaceRequest;
 use super::volume_claims::instance;
-
-/// Host paths that are often mounted without `:ro`, and hold no data of a job.
-const SYSTEM_PATHS: [&str; 4] = ["/etc/localtime", "/etc/timezone", "/proc", "/sys"];
-/// The data directories in the official images of databases.
-const DATABASE_DIRS: [&str; 6] = [
-    "/data/db",
-    "/var/lib/clickhouse",
-    "/var/lib/influxdb",
-    "/var/lib/influxdb2",
-    "/var/lib/mysql",
-    "/var/lib/postgresql",
-];
-/// Variables that make a path private to one allocation.
-const PRIVATE_VARIABLES: [&str; 5] = [
-    "${NOMAD_ALLOC_ID}",
-    "${NOMAD_SHORT_ALLOC_ID}",
-    "${NOMAD_ALLOC_DIR}",
-    "${NOMAD_TASK_DIR}",
-    "${NOMAD_SECRETS_DIR}",
-];
 
 /// Data that two versions of a group both write.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,61 +65,53 @@ impl Written {
 
 /// Returns the data of an instance. `node` provides the paths of its volumes.
 fn written(job: &Job, group: &TaskGroup, index: u64, node: Option<&Node>) -> Vec<Written> {
-    let uses = VolumeUse::of_instance(job, group, index).into_iter();
-    let volumes =
-        uses.filter(|it| it.writes && it.backing != Backing::Memory).map(|used| Written {
-            kind: "volume",
-            path: node
-                .and_then(|node| Some(used.locate(node, &job.namespace)?.1.path.clone()))
-                .filter(|path| !path.is_empty()),
-            is_certain: used.request.as_ref().is_none_or(|it| {
-                it.access_mode != MULTI_WRITER && !is_configuration(group, &it.name)
-            }),
-            has_one_writer: used.request.is_some_and(|it| it.access_mode == SINGLE_WRITER),
-            name: used.name,
-        });
-    let csi = csi::requests(group).filter(|it| Usage::of(it).writes()).map(|request| Written {
-        kind: "CSI volume",
-        name: csi::volume_id(request, index),
-        path: None,
-        is_certain: false,
-        has_one_writer: Usage::of(request).is_sole_writer(),
-    });
-    let binds = host_data::writable_paths(group).filter(|it| holds_data(it)).map(|path| Written {
-        kind: "host path",
-        name: path.to_owned(),
-        path: Some(fixed_directory(path).to_owned()),
-        has_one_writer: false,
-        is_certain: holds_database(group, path),
-    });
-    volumes.chain(csi).chain(binds).collect()
+    let convert = |mount: Mount<'_>| {
+        let (name, mode) = (mount.name.clone(), mount.request.map(|it| it.access_mode.as_str()));
+        Some(match mount.kind {
+            Kind::Block | Kind::Named(_) => Written {
+                kind: "volume",
+                name,
+                path: node
+                    .zip(mount.volume_use())
+                    .and_then(|(node, it)| Some(it.locate(node, &job.namespace)?.1.path.clone()))
+                    .filter(|path| !path.is_empty()),
+                is_certain: mode.is_none_or(|it| it != MULTI_WRITER && !is_configuration(&mount)),
+                has_one_writer: mode == Some(SINGLE_WRITER),
+            },
+            Kind::Csi => Written {
+                kind: "CSI volume",
+                name,
+                path: None,
+                is_certain: false,
+                has_one_writer: mount
+                    .request
+                    .map(Usage::of)
+                    .filter(|it| it.writes())?
+                    .is_sole_writer(),
+            },
+            Kind::Path | Kind::Variable if !is_file_name(&name) => Written {
+                kind: "host path",
+                path: Some(fixed_directory(&name).to_owned()),
+                name,
+                has_one_writer: false,
+                is_certain: mount.looks_like_database(),
+            },
+            Kind::Path
+            | Kind::Variable
+            | Kind::System
+            | Kind::Image
+            | Kind::StickyDisk
+            | Kind::Anonymous
+            | Kind::Unknown => return None,
+        })
+    };
+    let mounts = stead_inventory::of_instance(job, group, index).into_iter();
+    mounts.filter(Mount::writes_data).filter_map(convert).collect()
 }
 
-fn holds_data(path: &str) -> bool {
-    !is_file_name(path)
-        && !SYSTEM_PATHS.iter().any(|system| Path::new(path).starts_with(system))
-        && !PRIVATE_VARIABLES.iter().any(|variable| path.contains(variable))
-}
-
-/// Whether the group's volume `label` is mounted only as a configuration file, or below `/etc`.
-fn is_configuration(group: &TaskGroup, label: &str) -> bool {
-    let mounts = group.tasks.iter().flat_map(|task| &task.volume_mounts);
-    let mut targets = mounts.filter(|it| it.volume == label).map(|it| &it.destination);
-    targets.all(|target| is_file_name(target) || target.starts_with("/etc/"))
-}
-
-/// Whether the host path `source` is a SQLite file, or is mounted where a database stores its data.
-fn holds_database(group: &TaskGroup, source: &str) -> bool {
-    let configs = group.tasks.iter().filter_map(|task| task.config.as_ref());
-    let mounts = configs
-        .flat_map(|config| ["volumes", "mount", "mounts"].map(|key| items(config, key)))
-        .flatten();
-    let mut targets = mounts.filter_map(|mount| match mount.as_str() {
-        Some(text) => text.strip_prefix(source)?.strip_prefix(':')?.split(':').next(),
-        None => mount["target"].as_str().filter(|_| mount["source"] == source),
-    });
-    [".db", ".sqlite", ".sqlite3"].iter().any(|extension| source.ends_with(extension))
-        || targets.any(|target| DATABASE_DIRS.iter().any(|dir| Path::new(target).starts_with(dir)))
+/// Whether a volume is not mounted, or as a configuration file, or below `/etc`.
+fn is_configuration(mount: &Mount<'_>) -> bool {
+    mount.target.is_empty() || is_file_name(mount.target) || mount.target.starts_with("/etc/")
 }
 
 /// Returns the directory that contains `path` for all values of its variables.

@@ -20,6 +20,8 @@ use stead_model::{
     NodeId, TaskGroup, Timestamp, glob,
 };
 
+use crate::hold::Held;
+
 /// Everything that scheduling depends on, apart from the seed and the time.
 #[derive(Debug, Clone)]
 pub struct Input<'a> {
@@ -136,6 +138,11 @@ pub trait Lookup: fmt::Debug {
     #[doc(hidden)]
     fn linked_node(&self, _job: &Job, _group: &TaskGroup) -> Option<NodeId> {
         None
+    }
+    /// Returns the groups that an operation has stopped.
+    #[doc(hidden)]
+    fn held(&self, _job: &Job) -> Held {
+        Held::NOTHING
     }
 
     /// Returns a CSI plugin.

@@ -31,6 +31,8 @@ pub mod distinct;
 pub mod feasible;
 mod fixed_address;
 pub mod generic;
+#[doc(hidden)]
+pub mod hold;
 pub mod inplace;
 pub mod input;
 pub mod invariants;
@@ -58,10 +60,13 @@ use stead_model::job::JobType;
 
 /// Computes the plan for `input.eval`. The input must have passed [`limits::check`].
 pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
+    let (without_deployment, cancellation) = hold::end_deployment(input).unzip();
+    let input = without_deployment.as_ref().unwrap_or(input);
     let mut outcome = match input.kind() {
         JobType::Service | JobType::Batch => generic::schedule(input, seed, now),
         JobType::System | JobType::Sysbatch => system::schedule(input, seed, now),
     };
+    outcome.plan.deployment_updates.extend(cancellation.flatten());
     unmatched::explain(&input.nodes, &mut outcome);
     outcome
 }

@@ -15,6 +15,7 @@ pub struct Release(u32, u32);
 impl Release {
     pub const V0_2: Self = Self(0, 2);
     pub const V0_3: Self = Self(0, 3);
+    pub const V0_5: Self = Self(0, 5);
 
     /// Whether `version` is an earlier release. Each of those reports a valid version.
     pub fn is_after(self, version: &str) -> bool {

@@ -11,6 +11,7 @@ use stead_model::plan::{DesiredUpdates, PlanAnnotations};
 use stead_model::{Allocation, ClientStatus, EvalId, Job, NodeId, TaskGroup, Timestamp};
 
 use super::generic::PlanBuilder;
+use super::hold::Held;
 use super::input::Input;
 use super::outcome::Outcome;
 use super::placer::{Placer, SelectOptions};
@@ -29,6 +30,7 @@ pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
     let mut system = SystemScheduler {
         is_sysbatch: input.kind() == JobType::Sysbatch,
         deployment: SystemDeployment::adopt(&mut builder),
+        held: Held::of(input),
         rollout: None,
         builder,
         desired: BTreeMap::new(),
@@ -44,6 +46,7 @@ pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
 struct SystemScheduler<'a> {
     builder: PlanBuilder<'a>,
     is_sysbatch: bool,
+    held: Held,
     desired: BTreeMap<String, DesiredUpdates>,
     deployment: SystemDeployment,
     /// The current group's part of the deployment, if it has one.
@@ -69,8 +72,9 @@ impl SystemScheduler<'_> {
             self.stop(alloc, reason::LOST, Some(ClientStatus::Lost));
         }
         let job = input.job.clone().filter(|job| !job.is_stopped());
-        let groups = job.as_ref().map_or(&[][..], |job| &job.task_groups);
-        for group in groups {
+        let all = job.as_ref().map_or(&[][..], |job| &job.task_groups);
+        let groups: Vec<_> = all.iter().filter(|it| !self.held.contains(&it.name)).collect();
+        for group in all {
             self.desired.insert(group.name.clone(), DesiredUpdates::default());
             self.builder.outcome.queued.insert(group.name.clone(), 0);
         }
@@ -466,7 +470,8 @@ impl SystemScheduler<'_> {
         let sorted = by_node(allocs, self.builder.input.lookup, self.builder.now);
         let alive = [sorted.untainted, sorted.migrate, sorted.reconnecting, sorted.disconnecting];
         for alloc in alive.into_iter().flatten().filter(|alloc| !alloc.is_terminal()) {
-            self.stop(alloc, reason::NOT_NEEDED, None);
+            let reason = self.held.reason(&alloc).unwrap_or(reason::NOT_NEEDED);
+            self.stop(alloc, reason, None);
         }
         for alloc in sorted.lost {
             self.stop(alloc, reason::LOST, Some(ClientStatus::Lost));

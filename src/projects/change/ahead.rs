@@ -31,7 +31,6 @@ pub(crate) async fn start(
 ) -> NodeApiResult<Started> {
     let (store, key, mut idle) = (&session.store, &session.key, Started::default());
     idle.progress.status = Status::Applied;
-    session.require_secrets()?;
     let (_guard, record) = session.open_for(&stead_compose::record::Edit::default()).await?;
     let Some(before) = draft::installed(&record)? else { return Ok(idle) };
     let Some(image) = new_code(cx, store, &before, request).await else { return Ok(idle) };
@@ -123,10 +122,17 @@ pub(crate) async fn find<'a>(
 /// repeated.
 pub(crate) async fn conclude(store: &Store, scope: &Scope) -> NodeApiResult<()> {
     let key = scope.key();
-    for point in points::of(store, &key)?.into_iter().filter(|it| it.ahead.is_some()) {
+    let (all, version) = (points::of(store, &key)?, scope.point.version);
+    if let Some(adopted) = all.iter().find(|it| it.operation == scope.ahead) {
+        // These have the run's writes, so no earlier version may get them in place of the adopted point.
+        let is_later = |it: &&Point| it.time > adopted.time && it.version < version;
+        for point in all.iter().filter(|it| it.ahead.is_none() && !it.has_failed).filter(is_later) {
+            points::put(store, &key, &Point { version, ..point.clone() }).await?;
+        }
+    }
+    for point in all.into_iter().filter(|it| it.ahead.is_some()) {
         if scope.ahead == point.operation {
-            points::put(store, &key, &Point { version: scope.point.version, ahead: None, ..point })
-                .await?;
+            points::put(store, &key, &Point { version, ahead: None, ..point }).await?;
         } else {
             points::delete(store, &key, &point).await?;
         }

@@ -1,7 +1,7 @@
 //! The data of an app on its nodes, and the other apps that use it.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use stead_backup::feature::node::change::{self as remote, Extent, Mount};
 use stead_backup::local::contents::Database;
@@ -15,6 +15,7 @@ use stead_operation::LeasedVolume;
 use stead_plan::store::{Effect, StoreLine};
 use stead_view::TrashEntry;
 
+use crate::code::NODE_TIMEOUT;
 use crate::journal::{Data, Scope};
 use crate::{Changes, node};
 
@@ -24,8 +25,6 @@ pub(crate) struct Volume {
     pub(crate) node: NodeId,
     pub(crate) store: remote::Store,
     owner: JobRef,
-    /// Whether the job is periodic or parameterized. Its runs count as other jobs.
-    is_parent: bool,
 }
 
 impl Data {
@@ -85,6 +84,18 @@ pub(crate) async fn written(
     Ok(found)
 }
 
+/// Returns [`stead_plan::compare::Facts::directories`], as far as the nodes respond.
+pub(crate) async fn directories(cx: &Changes, store: &Store, job: &Job) -> BTreeSet<PathBuf> {
+    let nodes = nodes(store, job);
+    let listed = tokio::time::timeout(NODE_TIMEOUT, written(cx, store, job, &nodes)).await;
+    let volumes = listed.into_iter().flatten().flatten().filter(|it| {
+        // A container runtime creates an empty directory in place of a missing file.
+        let has_files = it.store.contents.is_some_and(|it| it.bytes > 0);
+        it.database().is_some() || (has_files && !it.store.item.is_file)
+    });
+    volumes.map(|it| it.name().into()).collect()
+}
+
 /// Returns the sources of the writable mounts in the definition of a job.
 pub(crate) fn declared(job: &Job) -> Vec<Source> {
     let all = job.task_groups.iter().flat_map(|group| uses::declared(job, group, 0));
@@ -108,7 +119,7 @@ fn is_use(mount: &Mount) -> bool {
 
 impl Volume {
     pub(crate) fn new(node: NodeId, store: remote::Store, job: &Job) -> Self {
-        Self { node, store, owner: uses::owner(job), is_parent: job.is_parent() }
+        Self { node, store, owner: uses::owner(job) }
     }
 
     /// Describes data in the trash that `job` cannot write now, such as a deleted volume.
@@ -127,7 +138,7 @@ impl Volume {
         let mounts = job.task_groups.iter().map(mount).collect();
         let item = Item { name, namespace, host_path, ..Item::default() };
         let store = remote::Store { item, mounts, ..remote::Store::default() };
-        Self { is_parent: false, ..Self::new(node_id.into(), store, job) }
+        Self::new(node_id.into(), store, job)
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -162,7 +173,7 @@ impl Volume {
     /// Returns another job that uses it, and a container of `compose run` only for lack of one.
     pub(crate) fn other_user(&self) -> Option<&JobRef> {
         let others = self.foreign().filter(|it| is_use(it)).map(|it| &it.job);
-        others.min_by_key(|it| is_one_off(it)).or_else(|| self.is_parent.then_some(&self.owner))
+        others.min_by_key(|it| is_one_off(it))
     }
 
     /// Whether another app uses it, or reads it as a part of a library. A backup tool or a file browser

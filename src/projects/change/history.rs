@@ -118,7 +118,7 @@ fn of_project(record: &Record) -> Vec<Event> {
     events.collect()
 }
 
-/// Omits the versions that only stop the job or its groups.
+/// Omits the versions that stop the job, and those with which 0.4.0 has stopped its groups.
 fn of_job(session: &Session) -> NodeApiResult<Vec<Event>> {
     let (state, key) = (session.store.0.state(), &session.key);
     let deployments =

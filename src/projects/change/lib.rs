@@ -34,5 +34,5 @@ pub use self::feature::Changes;
 use self::feature::node;
 pub use self::propose::{Part, Proposal, Step, Steps};
 pub use self::result::describe_rollback;
-pub use self::run::{pause, resume};
+pub use self::run::resume;
 pub use self::verdict::is_held;

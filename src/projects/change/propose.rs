@@ -15,6 +15,7 @@ use stead_plan::point::{Image, Point};
 use stead_plan::risk::{self, Caution, Consent, Decision, Origin, Risk};
 use stead_plan::version::Version;
 use stead_project::{Record, draft, points};
+use stead_server::gate::Gate;
 use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 use stead_view::short_image;
@@ -160,6 +161,11 @@ fn add_grants(risks: &mut Vec<Risk>, grants: Vec<Risk>) {
     }
 }
 
+async fn start(store: &Store, journal: &Journal, proposal: &Proposal) -> NodeApiResult<()> {
+    store.require(Gate::CHANGES)?;
+    journal.create(store, proposal).await
+}
+
 impl Changes {
     /// Gives a change in progress some time to end. The caller must not hold the project's lock.
     pub(crate) async fn await_turn(store: &Store, key: &JobKey) {
@@ -173,6 +179,11 @@ impl Changes {
                 journal::running(store, key).map_or(true, is_free).then_some(())
             })
             .await;
+    }
+
+    /// Waits until every server could continue a change.
+    pub async fn await_servers(store: &Store) {
+        store.0.wait_until_open(Gate::CHANGES).await;
     }
 
     /// Waits until no change and no other operation has the job, for at most an hour.
@@ -266,7 +277,7 @@ impl Changes {
                 (journal.progress.id, journal.progress.applied) = (String::new(), Some(applied));
                 journal.conclude(Status::Applied, "");
             }
-            _ => journal.create(store, &proposal).await?,
+            _ => start(store, &journal, &proposal).await?,
         }
         Ok(Started { plan, progress: journal.progress })
     }

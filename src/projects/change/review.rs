@@ -16,7 +16,7 @@ use stead_plan::compare::{self, Facts};
 use stead_plan::point::{Image, Point};
 use stead_plan::risk::{Kind, Origin};
 use stead_plan::version::Version;
-use stead_project::{Record, points};
+use stead_project::{Record, draft, points};
 use stead_server::gate::Gate;
 use stead_sys::clock;
 
@@ -92,7 +92,7 @@ pub(crate) async fn review(
     let Reviewed { plan, journal, .. } = &mut found;
     let Data { own, locked, shared_names, is_undo, omitted, .. } = &journal.data;
     // Otherwise a rollback would start the old code on the database of the new one.
-    let has_way_back = !has_opted_out && omitted.is_empty();
+    let has_way_back = !has_opted_out && omitted.is_empty() && store.require(Gate::CHANGES).is_ok();
     plan.data.extend(locked.iter().map(|it| it.name.clone()));
     plan.data.extend(shared_names.iter().filter(|_| !is_undo).cloned());
     let stay = if omitted.is_empty() { journal.stay } else { Some(Stay::Incomplete) };
@@ -101,9 +101,13 @@ pub(crate) async fn review(
     let starts =
         parts().all(|it| !it.after.job.stop && !it.after.job.meta.contains_key(CREATE_META));
     let may_judge = starts && has_way_back && !proposal.keeps_failure && !plan.new_code.is_empty();
-    let has_worked = parts().zip(&journal.scopes).all(|(part, scope)| {
-        part.before.as_ref().is_some_and(|it| works(store, &it.job, &plan.new_code, &scope.broken))
-    });
+    let restartable = version_before_down(store, proposal)?;
+    let has_worked = restartable.is_some()
+        || parts().zip(&journal.scopes).all(|(part, scope)| {
+            part.before
+                .as_ref()
+                .is_some_and(|it| works(store, &it.job, &plan.new_code, &scope.broken))
+        });
     let replaces = parts().any(|part| {
         let mut old = part.before.iter().flat_map(|it| image_pin::tasks(&it.job));
         old.any(|(group, task)| {
@@ -123,6 +127,27 @@ pub(crate) async fn review(
     };
     journal.progress.is_judged =
         journal.rolls_back || (starts && (proposal.is_unattended() || origin == Origin::Undo));
+    if let Some(version) = restartable.filter(|_| journal.rolls_back) {
+        proposal.parts[0].before = Some(version);
+    }
+    Ok(found)
+}
+
+/// Returns the version that a rollback starts, if an `up` follows a `down`.
+fn version_before_down(store: &Store, proposal: &Proposal) -> NodeApiResult<Option<Version>> {
+    let ([Part { before: Some(before), after, index: 0, .. }], Origin::Up) =
+        (proposal.parts.as_slice(), proposal.origin)
+    else {
+        return Ok(None);
+    };
+    let mut found = draft::startable(&Record::read(store, &after.job.key())?, before)?;
+    if let Some(version) = &mut found {
+        // The `down` has closed the domains and ports that this `up` does not open.
+        stead_plan::access::keep(&after.job, &mut version.job);
+        if let Some((today, old)) = after.definition.as_ref().zip(version.definition.as_mut()) {
+            stead_plan::access::keep_definition(today, old);
+        }
+    }
     Ok(found)
 }
 
@@ -191,6 +216,9 @@ impl Review<'_> {
             self.add_clients(&before.job, job, &mut scope, &volumes);
             facts.stray_files = self.stray_files(job, &scope, &replaced).await?;
             facts.image_paths = Box::pin(code::image_paths(cx, store, before, job)).await;
+            if stead_plan::data::drops_settings(&before.job, job) {
+                facts.directories = Box::pin(data::directories(cx, store, &before.job)).await;
+            }
             let mut risks = compare::risks(&before.job, job, &facts);
             risks.retain(|it| {
                 self.points.is_empty()
@@ -295,7 +323,7 @@ impl Review<'_> {
         facts: &mut Facts,
     ) -> NodeApiResult<()> {
         let (store, job, data) = (self.store, &after.job, &mut self.found.journal.data);
-        store.require(Gate::DATA_OPERATIONS)?;
+        store.require(Gate::CHANGES)?;
         let lines = copies::locate(self.cx, store, self.points, job, data, scope).await?;
         self.found.plan.stores.extend(lines);
         Groups::all(&job.key()).check_stop(&store.0.state(), "stop the job first")?;

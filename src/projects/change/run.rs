@@ -13,11 +13,13 @@ use stead_model::container::CREATE_META;
 use stead_model::job_meta::PAUSED_META;
 use stead_model::{Job, JobType, Timestamp};
 use stead_operation::feature::Operation;
+use stead_operation::feature::holds::{self, Held, Until};
 use stead_operation::feature::jobs::{self, Groups};
 use stead_operation::phases::UpdatePhase as Phase;
 use stead_operation::{Cause, Lease};
 use stead_plan::api::{Offer, Status};
 use stead_plan::risk::Origin;
+use stead_plan::version::Version;
 use stead_project::{Record, draft};
 use stead_server::DeregisterJob;
 use stead_state::State;
@@ -32,16 +34,8 @@ const STEP_TIMEOUT: Duration = Duration::from_hours(1);
 const NOT_STARTED: &str = "the job was changed or stopped before the change could start";
 const NOT_VERIFIED: &str = "the job was changed or stopped before the new version was verified";
 
-/// Scales the selected groups to zero. Each keeps its count in [`PAUSED_META`], so that every version
-/// of the job has all that is needed to run it again.
-pub fn pause(job: &mut Job, is_selected: impl Fn(&str) -> bool) {
-    for group in job.task_groups.iter_mut().filter(|it| it.count > 0 && is_selected(&it.name)) {
-        group.meta.insert(PAUSED_META.to_owned(), std::mem::take(&mut group.count).to_string());
-    }
-}
-
-/// Undoes [`pause`]. A group that was scaled meanwhile keeps its count. `max_count` limits the
-/// restored counts, because a submitted job can set [`PAUSED_META`] too.
+/// Restores the counts that a leader of 0.4.0 or earlier has moved to [`PAUSED_META`]. A group that was
+/// scaled meanwhile keeps its count. `max_count` limits them, because a submitted job can set the key too.
 pub fn resume(job: &mut Job, max_count: i64) {
     for group in &mut job.task_groups {
         let count = group.meta.remove(PAUSED_META).and_then(|count| count.parse::<i64>().ok());
@@ -95,18 +89,20 @@ impl Operation for Run<'_> {
             }
             Phase::Stop => self.stop(store).await.map(|()| Phase::Snapshot)?,
             Phase::Snapshot => {
+                self.hold_again(store, |it| &it.stopped, Until::NextVersion).await?;
                 copies::copy(cx, store, &jobs, data, true).await.map(|()| Phase::Deploy)?
             }
             Phase::Deploy => Box::pin(self.deploy(store)).await?,
             Phase::Watch => self.watch(store).await?,
             Phase::Halt => Box::pin(self.halt(store)).await?,
             Phase::Restore => {
+                self.hold_again(store, |it| &it.halted, Until::Resumed).await?;
                 if !self.journal.has_kept_data {
                     copies::roll_back(cx, store, data).await?;
                 }
                 self.call(store, &self.proposal.steps.revert).await.map(|()| Phase::Revert)?
             }
-            Phase::Revert => self.resume(store).await.map(|()| Phase::Verify)?,
+            Phase::Revert => self.revert(store).await.map(|()| Phase::Verify)?,
             Phase::Verify => {
                 verdict::verify(cx, store, &self.journal).await?;
                 self.journal
@@ -159,7 +155,9 @@ fn keep_served_data(state: &State, journal: &mut Journal) {
 
 impl Run<'_> {
     fn has_data(&self) -> bool {
-        self.journal.data.exists() || !self.proposal.steps.switch.is_empty()
+        self.journal.data.exists()
+            || !self.proposal.steps.switch.is_empty()
+            || self.proposal.parts.iter().any(|it| !it.restarted.is_empty())
     }
 
     /// Returns whether the jobs are still those of the plan, and journals their first change.
@@ -221,13 +219,24 @@ impl Run<'_> {
 
     async fn stop(&self, store: &Store) -> NodeApiResult<()> {
         for scope in &self.journal.scopes {
-            if store.0.state().job(&scope.key()).is_some_and(|job| !job.stop) {
-                jobs::edit(store, &scope.key(), None, |job, _| {
-                    pause(job, |it| scope.stopped.contains(it));
-                })
-                .await?;
-            }
+            hold(store, scope, &scope.stopped, Until::NextVersion).await?;
             await_exit(store, scope, &scope.stopped).await?;
+        }
+        Ok(())
+    }
+
+    /// Repeats the hold of an earlier phase if it is gone, as after the restore of a state snapshot.
+    async fn hold_again(
+        &self,
+        store: &Store,
+        groups: fn(&Scope) -> &BTreeSet<String>,
+        until: Until,
+    ) -> NodeApiResult<()> {
+        for scope in &self.journal.scopes {
+            if !holds::is_held(&store.0.state(), &scope.key()) {
+                hold(store, scope, groups(scope), until).await?;
+                await_exit(store, scope, groups(scope)).await?;
+            }
         }
         Ok(())
     }
@@ -259,8 +268,12 @@ impl Run<'_> {
                 *version = store.0.state().job(&key).map_or(0, |job| job.version + 1).to_string();
             }
             let mut record = Record::read(store, &key)?;
-            progress.applied =
-                Some(draft::install(&mut record, &part.after, &progress.id, None).await?);
+            let mut applied = draft::install(&mut record, &part.after, &progress.id, None).await?;
+            // An undo of only the data adds no version.
+            if let Some(eval) = holds::resume(store, &key).await? {
+                applied.eval_id = eval.to_string();
+            }
+            progress.applied = Some(applied);
             scope.deployed = store.0.state().job(&key).map(|job| (job.create_index, job.version));
         }
         if self.journal.progress.is_judged {
@@ -308,7 +321,10 @@ impl Run<'_> {
                 // The previous version of a batch job would run a second time.
                 job.stop |=
                     matches!(job.kind, JobType::Batch | JobType::Sysbatch) && !job.is_parent();
-                pause(job, |it| scope.halted.contains(it));
+                let mut held = scope.halted.clone();
+                // Otherwise these would start with the new image of a tag that has moved.
+                held.extend(scope.stopped.iter().filter(|_| scope.deployed.is_none()).cloned());
+                hold(store, scope, &held, Until::Resumed).await?;
                 "stead".clone_into(&mut before.author);
                 before.note = format!(
                     "Rollback to version {}: {}",
@@ -350,17 +366,31 @@ impl Run<'_> {
         }
     }
 
+    async fn revert(&self, store: &Store) -> NodeApiResult<()> {
+        for Version { job, .. } in self.proposal.parts.iter().flat_map(|it| &it.before) {
+            // A leader that could not read the journal has stopped the job.
+            if !job.stop
+                && matches!(job.kind, JobType::Service | JobType::System)
+                && store.0.state().job(&job.key()).is_some_and(|it| it.stop)
+            {
+                jobs::edit(store, &job.key(), None, |job, _| job.stop = false).await?;
+            }
+        }
+        self.resume(store).await
+    }
+
     async fn resume(&self, store: &Store) -> NodeApiResult<()> {
         for scope in &self.journal.scopes {
-            if store.0.state().job(&scope.key()).is_some() {
+            if is_paused(store, scope) {
                 jobs::edit(store, &scope.key(), None, |job, _| resume(job, i64::MAX)).await?;
             }
+            holds::resume(store, &scope.key()).await?;
         }
         Ok(())
     }
 
-    /// Starts the groups that are still stopped. After an abandoned rollback, stops the job instead,
-    /// because its code may not match its data.
+    /// Prepares the start of the groups that are still held. After an abandoned rollback, stops the job
+    /// instead, because its code may not match its data.
     async fn finish(&self, store: &Store) -> NodeApiResult<()> {
         match self.journal.progress.status {
             Status::Abandoned => {
@@ -385,21 +415,19 @@ impl Run<'_> {
                         scope.nodes.first(),
                     )
                     .await?;
-                    let is_paused = store.0.state().job(&scope.key()).is_some_and(|job| {
-                        job.task_groups.iter().any(|it| it.meta.contains_key(PAUSED_META))
-                    });
-                    if is_paused && await_exit(store, scope, &scope.stopped).await.is_err() {
+                    if !holds::is_held(&store.0.state(), &scope.key()) && !is_paused(store, scope) {
+                        continue;
+                    }
+                    if await_exit(store, scope, &scope.stopped).await.is_err() {
                         tracing::warn!(
                             job = scope.job,
                             "tasks did not exit before the end of a change"
                         );
                     }
-                    if is_paused {
-                        jobs::edit(store, &scope.key(), None, |job, _| {
-                            job.task_groups = before.job.task_groups;
-                        })
-                        .await?;
-                    }
+                    jobs::edit(store, &scope.key(), None, |job, _| {
+                        job.task_groups = before.job.task_groups;
+                    })
+                    .await?;
                 }
                 Ok(())
             }
@@ -408,9 +436,29 @@ impl Run<'_> {
     }
 }
 
+/// Whether a leader of 0.4.0 or earlier has stopped groups for this change.
+fn is_paused(store: &Store, scope: &Scope) -> bool {
+    let state = store.0.state();
+    let mut groups = state.job(&scope.key()).into_iter().flat_map(|job| &job.task_groups);
+    groups.any(|it| it.meta.contains_key(PAUSED_META))
+}
+
+async fn hold(
+    store: &Store,
+    scope: &Scope,
+    names: &BTreeSet<String>,
+    until: Until,
+) -> NodeApiResult<()> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    holds::hold(store, &scope.key(), Held::Groups(names.clone()), until).await
+}
+
 async fn await_exit(store: &Store, scope: &Scope, names: &BTreeSet<String>) -> NodeApiResult<()> {
     if names.is_empty() {
         return Ok(());
     }
+    jobs::await_runs(store, &scope.key()).await?;
     Groups { job: scope.key(), names: names.clone() }.await_exit(store).await
 }

@@ -11,7 +11,7 @@ use stead_backup::options;
 use stead_feature::Store;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::update_policy::snapshot_tasks;
-use stead_model::{Job, Task, TaskGroup, image_pin, job_meta};
+use stead_model::{Job, Task, TaskGroup, job_meta};
 use stead_operation::feature::jobs::Groups;
 use stead_plan::api::Plan;
 use stead_plan::compare::hint;
@@ -72,8 +72,9 @@ fn check(volume: &Volume) -> NodeApiResult<()> {
 
 /// Returns the names under which the plan lists the files of tasks that can write any path.
 pub(crate) fn unknown(job: &Job) -> impl Iterator<Item = String> {
-    let unconfined = image_pin::tasks(job).filter(|it| it.1.is_unconfined());
-    unconfined.map(|it| format!("the files of {}", it.1.name))
+    let mounts =
+        stead_inventory::of_job(job).filter(|it| it.kind == stead_inventory::Kind::Unknown);
+    mounts.map(|it| it.name).collect::<BTreeSet<_>>().into_iter()
 }
 
 /// The snapshot of one job, as it is added to a change.
@@ -150,7 +151,7 @@ impl Selection<'_> {
     /// Returns the job's data, and the host paths of that whose copy does not fit.
     async fn survey(&self) -> NodeApiResult<(Vec<Volume>, Vec<String>)> {
         let Self { cx, store, job, .. } = *self;
-        store.require(Gate::DATA_OPERATIONS)?;
+        store.require(Gate::CHANGES)?;
         let (volumes, mut unfit) =
             (data::written(cx, store, job, &self.scope.nodes).await?, Vec::new());
         for id in &self.scope.nodes {
@@ -220,6 +221,10 @@ pub(crate) fn select_stopped(scope: &mut Scope, job: &Job, renewed: &Tasks, stop
     scope.halted.extend(scope.renewed.clone());
     if stops_all || renewed.iter().any(|(group, task)| snapshot_tasks(job, group, task).len() > 1) {
         scope.stopped.clone_from(&scope.halted);
+    }
+    // A new version replaces no run of a periodic job.
+    if job.is_parent() && !stops_all {
+        scope.stopped.clear();
     }
 }
 

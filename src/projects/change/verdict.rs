@@ -9,7 +9,7 @@ use stead_http::node_api::NodeApiResult;
 use stead_model::allocation::TaskPhase;
 use stead_model::fault::STEADY_TIME;
 use stead_model::{
-    Allocation, ClientStatus, DeploymentStatus, Job, Nanos, container, project, sleep,
+    Allocation, ClientStatus, DeploymentStatus, Job, JobStatus, Nanos, container, project, sleep,
 };
 use stead_operation::Lease;
 use stead_operation::feature::jobs::{Groups, topics};
@@ -129,11 +129,17 @@ fn new_allocs<'a>(state: &'a State, journal: &'a Journal, scope: &Scope) -> Vec<
     all.into_iter().filter(|it| Some(it.create_index) > journal.begun_at).collect()
 }
 
-/// Whether clients could reach a service of the new version that works.
+/// Whether clients could reach a service of the new version that works, or a periodic job with data has
+/// run since the snapshot.
 pub(crate) fn has_served(state: &State, journal: &Journal) -> bool {
     journal.scopes.iter().any(|scope| {
         let mut new = new_allocs(state, journal, scope).into_iter();
+        let key = scope.key();
+        let mut runs = state.children(&key).filter(|it| !project::is_one_off(it));
+        let is_recent =
+            |it: &Job| it.status != JobStatus::Dead || Some(it.modify_index) > journal.begun_at;
         new.any(|it| scope.entrances.contains(&it.task_group) && clients::may_have_served(it))
+            || (!scope.paths.is_empty() && runs.any(|it| is_recent(it)))
     })
 }
 

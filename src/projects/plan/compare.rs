@@ -4,6 +4,7 @@
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use stead_compose::convert::{Domain, PublicPort};
 use stead_compose::deploy::openings;
@@ -32,6 +33,8 @@ pub struct Facts {
     pub volumes: Option<BTreeSet<String>>,
     /// The `VOLUME` paths of the old image, by task. Only [`data::remounted`] tasks need them.
     pub image_paths: BTreeMap<String, Vec<String>>,
+    /// The old stores in which the node has found a directory or a database, whatever their names.
+    pub directories: BTreeSet<PathBuf>,
     /// Whether the data goes back with the code.
     pub returns_data: bool,
     /// The tasks whose code the history shows to precede the running code.

@@ -1,14 +1,13 @@
-//! The data that the tasks of a job mount. The first replica stands for all.
+//! Compares the inventories of two versions of a job. The first replica stands for all.
 //!
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
-use stead_model::bind_mount::bind_mounts;
-use stead_model::named_volume::{self, Backing};
-use stead_model::{Job, Task, TaskGroup, host_volume, image_volume, project};
+use stead_inventory::Kind;
+use stead_model::named_volume::Backing;
+use stead_model::{Job, Task, image_volume, project};
 
 use crate::compare::Facts;
 use crate::service::Service;
@@ -23,17 +22,6 @@ pub(crate) const HARMLESS: [&str; 7] = [
     "/etc/timezone",
     "/usr/share/zoneinfo",
 ];
-const SYSTEM_TREES: [&str; 7] =
-    ["/dev", "/lib", "/proc", "/run", "/sys", "/var/lib/docker", "/var/run"];
-const SYSTEM_DIRS: [&str; 5] = ["/", "/etc", "/tmp", "/var", "/var/log"];
-/// Endings of files that are often mounted without `:ro`, although their service only reads them.
-const SETTINGS: [&str; 10] =
-    [".cnf", ".conf", ".env", ".ini", ".sh", ".sock", ".sql", ".toml", ".yaml", ".yml"];
-
-pub(crate) fn is_system(path: &Path) -> bool {
-    SYSTEM_TREES.iter().chain(&HARMLESS).any(|it| path.starts_with(it))
-        || SYSTEM_DIRS.iter().any(|it| path == Path::new(it))
-}
 
 struct Mount<'a> {
     /// A path of the host, or the name of a volume with its subpath.
@@ -42,60 +30,48 @@ struct Mount<'a> {
     target: &'a str,
     /// Whether it exists, and the task can write it.
     is_data: bool,
+    is_database: bool,
+}
+
+fn inventory(service: Service<'_>) -> Vec<stead_inventory::Mount<'_>> {
+    stead_inventory::of_task(service.job, service.group, service.task, 0)
 }
 
 fn mounts<'a>(service: Service<'a>, facts: &Facts) -> Vec<Mount<'a>> {
-    let (Service { job, group, task }, mut found) = (service, Vec::new());
-    let mut add = |source: PathBuf, target: &'a str, is_written: bool| {
-        let is_data = is_written && !SETTINGS.iter().any(|it| target.ends_with(it));
-        found.push(Mount { source, target: target.trim_end_matches('/'), is_data });
-    };
-    let exists = |name: &str| facts.volumes.as_ref().map(|all| all.contains(name));
-    let blocks = || service.option("mount").iter().chain(service.option("mounts"));
-    for mount in &task.volume_mounts {
-        let Some(request) = group.volumes.get(&mount.volume) else { continue };
-        add(
-            host_volume::source_name(request, 0).into(),
-            &mount.destination,
-            !mount.read_only && !request.read_only,
-        );
-    }
-    let named = named_volume::of_task(task);
-    for mount in named.iter().filter(|it| it.backing != Backing::Memory && !it.name.contains("${"))
-    {
-        let options =
-            blocks().find(|it| it["target"] == mount.target).map(|it| &it["volume_options"]);
-        let mut source = PathBuf::from(mount.name);
-        source.extend(options.and_then(|it| it.get(0).unwrap_or(it)["subpath"].as_str()));
-        add(source, mount.target, !mount.read_only && exists(mount.name) != Some(false));
-    }
-    if named.iter().any(|it| it.name.contains("${")) {
-        let alone = TaskGroup { tasks: vec![task.clone()], ..group.clone() };
-        for used in named_volume::of_instance(job, &alone, 0) {
-            if used.backing != Backing::Memory && named.iter().all(|it| it.name != used.name) {
-                let may_exist = !used.is_exact() || exists(&used.name) != Some(false);
-                add(used.name.into(), "", !used.read_only && may_exist);
+    let convert = |mount: stead_inventory::Mount<'a>| {
+        let exists = facts.volumes.as_ref().map(|all| all.contains(&mount.name));
+        let may_exist = match mount.kind {
+            Kind::System | Kind::Anonymous | Kind::Unknown | Kind::Named(Backing::Memory) => {
+                return None;
             }
-        }
-    }
-    let binds = task.config.iter().flat_map(bind_mounts);
-    for bind in binds.filter(|it| it.source.starts_with('/') && !is_system(it.source.as_ref())) {
-        let mut entries = service.option("volumes").iter().filter_map(Value::as_str);
-        let target = entries
-            .find_map(|it| it.strip_prefix(bind.source)?.strip_prefix(':')?.split(':').next());
-        let target =
-            target.or_else(|| blocks().find(|it| it["source"] == bind.source)?["target"].as_str());
-        add(bind.source.into(), target.unwrap_or_default(), !bind.read_only);
-    }
-    if image_volume::is_kept(job, group, task, true) {
-        // Most images have no `VOLUME`.
-        let name = image_volume::name(job, &group.name, &task.name, 0);
-        add(PathBuf::from(&name), "", exists(&name) == Some(true));
-    }
-    if group.ephemeral_disk.sticky || group.ephemeral_disk.migrate {
-        add(format!("ephemeral disk of {}.{}", job.id, group.name).into(), "", true);
-    }
-    found
+            // Most images have no `VOLUME`.
+            Kind::Image => exists == Some(true),
+            Kind::Named(_) => exists != Some(false) || mount.name.contains('*'),
+            Kind::Path => !HARMLESS.iter().any(|it| Path::new(&mount.name).starts_with(it)),
+            Kind::Block | Kind::Csi | Kind::Variable | Kind::StickyDisk => true,
+        };
+        let mut source = PathBuf::from(&mount.name);
+        source.extend(Some(mount.subpath).filter(|it| !it.is_empty()));
+        let is_settings = mount.looks_like_settings() && !facts.directories.contains(&source);
+        Some(Mount {
+            source,
+            target: mount.target.trim_end_matches('/'),
+            is_data: mount.writes && may_exist && !is_settings,
+            is_database: mount.looks_like_database(),
+        })
+    };
+    inventory(service).into_iter().filter_map(convert).collect()
+}
+
+/// Whether `new` lacks a writable mount of `old` that has the name of a configuration file. Only its
+/// node knows whether that is one: see [`Facts::directories`].
+pub fn drops_settings(old: &Job, new: &Job) -> bool {
+    let kept: Vec<_> = Service::all(new).flat_map(inventory).collect();
+    Service::all(old).flat_map(inventory).any(|mount| {
+        mount.writes_data()
+            && mount.looks_like_settings()
+            && kept.iter().all(|it| it.name != mount.name)
+    })
 }
 
 /// Returns the paths at which a task mounts anything.
@@ -161,18 +137,21 @@ pub(crate) fn detached(old: &Job, new: &Job, facts: &Facts) -> BTreeSet<PathBuf>
     found
 }
 
-/// Returns the data that a task can change, by itself or through its dependencies. Each is a path of
-/// the host, or the name of a volume with its subpath.
+/// Returns the data that the code of a task must understand: its own, that of its dependencies, and
+/// the app's databases unless it has one itself. Each is a path of the host, or the name of a volume
+/// with its subpath.
 pub fn reached(job: &Job, task: &str, facts: &Facts) -> BTreeSet<PathBuf> {
-    let (mut open, mut seen, mut found) = (vec![task], BTreeSet::from([task]), BTreeSet::new());
+    let data = |service| mounts(service, facts).into_iter().filter(|it| it.is_data);
+    let (mut open, mut seen, mut found) = (vec![task], BTreeSet::from([task]), Vec::new());
     while let Some(name) = open.pop() {
         for service in Service::all(job).filter(|it| it.task.name == name) {
-            found.extend(
-                mounts(service, facts).into_iter().filter(|it| it.is_data).map(|it| it.source),
-            );
+            found.extend(data(service));
             let wanted = project::dependencies(service.group, service.task).map(|it| it.task);
             open.extend(wanted.filter(|it| seen.insert(it)));
         }
     }
-    found
+    if !found.iter().any(|it| it.is_database) {
+        found.extend(Service::all(job).flat_map(data).filter(|it| it.is_database));
+    }
+    found.into_iter().map(|it| it.source).collect()
 }

@@ -4,11 +4,12 @@
 
 use std::path::{Component, Path};
 
+use stead_inventory::system::is_system;
 use stead_model::bind_mount::{BindMount, bind_mounts};
 use stead_model::user_namespace::{Decision, decide};
 use stead_model::{Job, grant, isolation, project};
 
-use crate::data::{HARMLESS, is_system};
+use crate::data::HARMLESS;
 use crate::service::Service;
 
 fn binds(service: Service<'_>) -> impl Iterator<Item = BindMount<'_>> {

@@ -105,7 +105,7 @@ pub(crate) fn add_volumes(preview: &mut Preview, record: &Record, old: &[HostVol
             preview.lines.push(line(name, Effect::Unchanged));
         }
     }
-    let Some(mounted) = plan.job().as_ref().map(volumes::mounted) else { return };
+    let Some(mounted) = plan.job().as_ref().map(stead_inventory::volume_names) else { return };
     for HostVolume { name, .. } in old.iter().filter(|volume| !mounted.contains(&volume.name)) {
         preview.lines.push(line(name, Effect::Delete));
     }

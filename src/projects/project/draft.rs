@@ -18,7 +18,7 @@ use stead_plan::point::Image;
 use stead_plan::version::Version;
 use stead_sys::error::{Error, ErrorKind};
 
-pub use crate::install::{install, installed};
+pub use crate::install::{install, installed, startable};
 use crate::plan::{self, Prepared, Return};
 pub use crate::problem::{Rejection, plain};
 pub use crate::session::{Session, namespace};

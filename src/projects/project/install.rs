@@ -99,6 +99,25 @@ async fn submit(
     Ok(record.store.0.register_job(request).await?.eval_id.to_string())
 }
 
+/// Returns the [`installed`] version of a project that is down, as it would start again. Returns `None`
+/// if that version has failed, or its values are no longer stored.
+#[doc(hidden)]
+pub fn startable(record: &Record, installed: &Version) -> NodeApiResult<Option<Version>> {
+    let has_worked = record.head.entries.last().is_some_and(|it| !it.has_failed);
+    if !has_worked || installed.definition.is_none() {
+        return Ok(None);
+    }
+    let expected = variables::expected(&installed.job);
+    let Ok(found) = variables::recover(record, expected, &variables::read(record)?) else {
+        return Ok(None);
+    };
+    let mut version = installed.clone();
+    version.variables.extend(found.into_iter().map(|(path, items)| (path, Some(items))));
+    version.job.stop = false;
+    version.job.meta.remove(container::CREATE_META);
+    Ok(Some(version))
+}
+
 /// Returns the version that runs, or ran last, with all its variables.
 pub fn installed(record: &Record) -> NodeApiResult<Option<Version>> {
     let (state, key) = (record.store.0.state(), &record.key);

@@ -7,25 +7,12 @@ use stead_compose::convert::{Options, anonymous_volumes};
 use stead_compose::stored;
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
-use stead_model::{Job, image_volume, job_meta, named_volume};
+use stead_model::job_meta;
 
 use crate::Record;
 
-/// Replicas of each service whose volumes are looked up, since it may have been scaled down.
+/// Replicas of each service whose volumes are looked up after its job is gone.
 const MIN_REPLICAS: u64 = 64;
-
-/// Returns the names of the volumes that replicas of the job would mount.
-pub(crate) fn mounted(job: &Job) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    for group in &job.task_groups {
-        for index in 0..group.count.unsigned_abs().max(MIN_REPLICAS) {
-            names
-                .extend(named_volume::of_instance(job, group, index).into_iter().map(|it| it.name));
-            names.extend(image_volume::of_instance(job, group, index));
-        }
-    }
-    names
-}
 
 /// Returns the named volumes of the project's namespace on one node, or on all.
 pub(crate) fn on_node(record: &Record, node: Option<&str>) -> Vec<HostVolume> {
@@ -40,7 +27,7 @@ pub fn of_project(record: &Record) -> NodeApiResult<Vec<HostVolume>> {
     let Some(entry) = record.current() else { return Ok(Vec::new()) };
     let (job, mut names) = (record.job(), BTreeSet::new());
     if let Some(job) = &job {
-        names = mounted(job);
+        names = stead_inventory::volume_names(job);
         let external = job.task_groups.iter().filter_map(|it| job_meta::external_volumes(it).text);
         for name in external.flat_map(|list| list.split(' ')) {
             names.remove(name);

@@ -246,7 +246,9 @@ fn a_killed_leader_ends_its_backup_and_undoes_or_completes_its_restore() {
     fs::write(data.join("hold"), "").unwrap();
     let undone = restore(server, &from(&good));
     wait_for_phase(server, &undone, "stopping jobs");
-    eventually("the job is stopped", || (server.api("/v1/job/near")["Stop"] == true).then_some(()));
+    eventually("the job is held", || {
+        server.allocs("near").iter().all(|it| it["DesiredStatus"] == "stop").then_some(())
+    });
     restart(server);
     fs::remove_file(data.join("hold")).unwrap();
     assert!(text(&ends(server, &undone, "failed")["Error"]).contains("interrupted"));

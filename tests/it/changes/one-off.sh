@@ -20,3 +20,15 @@ compose up -d
 has '2.0.0 on 1.0.0 2.0.0 one migrated indexed'
 exits 0 'with its data' stead undo -yes demo
 has '1.0.0 on 1.0.0 one'
+
+# The command that the run names still works after a failed update and a corrected one.
+release 3.0.0 'exit 1'
+release 3.0.1
+before=$(version)
+retag 3.0.0
+exits 0 "stead undo -to $before demo" run_web migrated
+exits 1 'the data stays' compose up -d
+retag 3.0.1
+compose up -d -yes
+stead undo -yes -to "$before" demo
+has '1.0.0 on 1.0.0 one'

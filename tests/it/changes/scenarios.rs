@@ -47,18 +47,8 @@ fn up_fails_soon_for_a_broken_dependency_and_a_slow_crash() {
 }
 
 #[test]
-fn a_change_survives_a_killed_agent() {
-    run("killed", "agent good");
-}
-
-#[test]
-fn a_rollback_survives_a_killed_agent() {
-    run("killed", "agent bad");
-}
-
-#[test]
 fn a_change_completes_without_its_cli() {
-    run("killed", "cli good");
+    run("killed", "");
 }
 
 #[test]
@@ -86,6 +76,16 @@ fn a_longer_wait_and_no_rollback_are_obeyed() {
 #[test]
 fn a_run_of_new_code_takes_the_snapshot_of_the_next_up() {
     run("one-off", "");
+}
+
+#[test]
+fn an_undo_returns_the_data_of_a_periodic_job_after_its_run() {
+    run("periodic", "");
+}
+
+#[test]
+fn a_failed_up_after_a_down_starts_the_previous_version_with_its_values() {
+    run("down-first", "");
 }
 
 #[test]

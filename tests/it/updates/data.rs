@@ -163,7 +163,9 @@ fn an_update_survives_crashes_and_locks_its_job() {
     assert_eq!(site.check("db")["Status"], "available");
     assert_eq!(site.events(1), ["update-available"]);
     site.agent.ok(&["job", "upgrade", "-detach", "db"]);
-    eventually("the update has stopped the job", || (site.job("db")["Version"] != 0).then_some(()));
+    eventually("the update has stopped the job", || {
+        site.agent.allocs("db").iter().any(|it| it["DesiredStatus"] == "stop").then_some(())
+    });
     site.agent.kill();
     site.agent.launch();
     site.await_step("db", "waiting for the job");
@@ -180,7 +182,7 @@ fn an_update_survives_crashes_and_locks_its_job() {
         "-c",
         ">/data/fail",
     ]);
-    let is_rolling_back = |job: Value| (job["Version"].as_u64() > Some(2)).then_some(());
+    let is_rolling_back = |job: Value| (job["Version"].as_u64() > Some(1)).then_some(());
     eventually("the rollback has begun", || is_rolling_back(site.job("db")));
     site.agent.kill();
     site.agent.launch();

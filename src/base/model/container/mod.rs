@@ -36,6 +36,9 @@ pub const LIVE_META: [&str; 6] =
 
 /// Reason for the stop of a container's allocation when its whole job is stopped.
 pub const JOB_STOPPED: &str = "alloc not needed while its job is stopped";
+/// Reason for the stop of an allocation whose group an operation holds.
+#[doc(hidden)]
+pub const HELD: &str = "alloc not needed while an operation changes its data";
 /// Start of an allocation's description that ends with its [`summary`].
 pub const SUMMARY_PREFIX: &str = "Container state: ";
 /// Type of the task events that report a [`Hold`], or its end.

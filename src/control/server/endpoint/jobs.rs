@@ -171,7 +171,7 @@ impl Server {
             return Err(error.into());
         }
         let after = would_be.job(&key).cloned().ok_or_else(ServerError::job_not_found)?;
-        let snapshot = SchedulerView::new(Arc::new(would_be), self);
+        let snapshot = SchedulerView::without_holds(Arc::new(would_be), self);
         let config = scheduler_config(&state);
         let job = Some(Arc::clone(&after));
         let input = snapshot.input(&eval, job, &config, &self.inner.node_sets);

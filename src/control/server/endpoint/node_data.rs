@@ -1,13 +1,13 @@
 //! Finds the data that the removal of a node or a server would put out of reach.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use stead_inventory::{Kind, Mount};
 use stead_model::host_volume::HostVolume;
 use stead_model::node_data::NodeData;
 use stead_model::volume_claim::{VolumeClaim, VolumeLocality};
-use stead_model::{Node, NodeId, NodeStatus, host_data};
+use stead_model::{Node, NodeId, NodeStatus};
 use stead_state::State;
 use stead_state::records::Record;
 
@@ -18,8 +18,6 @@ use crate::{Server, ServerError};
 pub const CLIENT_KEY_ATTRIBUTE: &str = "unique.stead.certificate_key";
 /// Stands for the paths, which a token that may only read nodes must not learn.
 const BIND_MOUNTS: &str = "(bind mounts)";
-/// Bind mounts from these trees hold no data of a job.
-const SYSTEM_TREES: [&str; 6] = ["/dev", "/etc/localtime", "/proc", "/run", "/sys", "/var/run"];
 
 /// A part of the record of a standby copy.
 #[derive(Serialize, Deserialize)]
@@ -52,13 +50,16 @@ fn volumes(state: &State, node: &Node) -> BTreeSet<String> {
     let mut recorded: Vec<HostVolume> = state.host_volumes_on(&node.id);
     recorded.retain(|volume| is_local(&volume.node_key()));
     let mut names: BTreeSet<String> = recorded.into_iter().map(|volume| volume.name).collect();
-    let is_data = |path: &str| !SYSTEM_TREES.iter().any(|tree| Path::new(path).starts_with(tree));
-    for group in state.allocs_by_node_non_terminal(&node.id).filter_map(|alloc| alloc.group()) {
-        let written = host_data::writable_volumes(group).into_iter();
-        let own = written.filter(|name| node.host_volumes.contains_key(*name) && is_local(name));
-        names.extend(own.map(str::to_owned));
-        if host_data::writable_paths(group).any(is_data) {
-            names.insert(BIND_MOUNTS.to_owned());
+    for alloc in state.allocs_by_node_non_terminal(&node.id) {
+        let Some((job, group)) = alloc.job.as_deref().zip(alloc.group()) else { continue };
+        let mounts = stead_inventory::of_instance(job, group, alloc.index().unwrap_or_default());
+        for mount in mounts.into_iter().filter(Mount::writes_data) {
+            let is_here = node.host_volumes.contains_key(&mount.name) && is_local(&mount.name);
+            if mount.is_host_path() {
+                names.insert(BIND_MOUNTS.to_owned());
+            } else if mount.kind == Kind::Block && is_here {
+                names.insert(mount.name);
+            }
         }
     }
     names
@@ -117,6 +118,9 @@ impl Server {
 
     /// A cluster from an earlier release refuses nothing, and its CLI prints a warning.
     fn refuse_data(&self, is_affected: impl Fn(&NodeData) -> bool) -> Result<(), ServerError> {
+        let state = self.state();
+        state.check_records::<Standby>("")?;
+        state.check_records::<HostVolume>("")?;
         match self.node_data().into_iter().find(is_affected) {
             Some(data) if self.has_strict_volumes() => Err(ServerError::Conflict(format!(
                 "{}; to leave them on the host, out of reach of their jobs, pass -leave-volumes",

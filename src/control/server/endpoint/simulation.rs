@@ -40,7 +40,7 @@ impl Server {
         for key in jobs {
             let job = state.job(key).cloned().ok_or_else(ServerError::job_not_found)?;
             let eval = new_eval(&job, EvalTrigger::JobRegister, now());
-            let view = SchedulerView::new(Arc::new(state.clone()), self);
+            let view = SchedulerView::without_holds(Arc::new(state.clone()), self);
             let input = view.input(&eval, Some(Arc::clone(&job)), &config, &nodes);
             let outcome = set_aside::schedule(&input, now()).map_err(ServerError::Invalid)?;
             let allocs = outcome.plan.node_allocation.values().flatten();

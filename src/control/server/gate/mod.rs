@@ -26,11 +26,15 @@ pub struct Gate {
 }
 
 /// The latest release that has a gate.
-const LATEST: Release = Release::V0_3;
+const LATEST: Release = Release::V0_5;
 
 impl Gate {
+    /// An older leader starts the groups that a lease holds. It drops the journal of a change, or
+    /// continues it with a rollback that loses writes.
+    pub const CHANGES: Self =
+        Self { since: Release::V0_5, name: "restores, image updates, snapshots and rollbacks" };
     /// An older leader ignores the leases, and continues a journal without the trash.
-    pub const DATA_OPERATIONS: Self = Self::v0_3("restores, moves and update snapshots");
+    pub const DATA_OPERATIONS: Self = Self::v0_3("operations on data, such as moves");
     /// An older leader skips a further target, and prunes an append-only one.
     pub const BACKUP_TARGETS: Self = Self::v0_3("further or append-only backup targets");
     /// An older server leaves the jobs unchanged, so its state diverges.

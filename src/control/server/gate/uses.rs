@@ -26,6 +26,8 @@ const VARIABLES: [(&str, Gate); 4] = [
     ("git/repositories/", Gate::GIT),
     ("ingress/addresses", Gate::PUBLIC_ADDRESSES),
 ];
+/// A change checks its gate itself, because one that an older leader has begun must continue.
+const CHANGE_JOURNALS: &str = "changes/journals/";
 /// Every node announces itself here, with only public data.
 const MESH_NODES: &str = "mesh/nodes/";
 /// By the prefix of the row's key.
@@ -38,8 +40,11 @@ pub(super) fn of_state(state: &State) -> BTreeSet<Gate> {
     for table in [RECORD_TABLE, RowTable::Namespaces] {
         gates.extend(state.rows(table).filter_map(|(key, row)| of_row(table, key, &row.value)));
     }
-    if !Lease::all(state).is_empty() {
-        gates.insert(Gate::DATA_OPERATIONS);
+    for lease in Lease::all(state) {
+        gates.insert(if lease.holds.is_empty() { Gate::DATA_OPERATIONS } else { Gate::CHANGES });
+    }
+    if state.variables_by_prefix(MAINTENANCE_NAMESPACE, CHANGE_JOURNALS).next().is_some() {
+        gates.insert(Gate::CHANGES);
     }
     if state.root_keys().any(|key| has_generated_rsa_key(&key.id)) {
         gates.insert(Gate::RSA_KEYS);

@@ -5,6 +5,8 @@
 //! proposal, because the servers of earlier releases must apply each command with the same result.
 //! [`Server::await_commands`] covers the time between the two.
 
+#[doc(hidden)]
+pub mod hold;
 mod record;
 
 use std::collections::BTreeSet;
@@ -75,8 +77,9 @@ impl Server {
 
     /// Fails if `held` names an object for the lease of another holder.
     fn check_leases(&self, held: impl Fn(&Lease) -> Option<String>) -> Result<Ticket, ServerError> {
-        let ticket = self.ticket();
-        for lease in Lease::all(&self.state()) {
+        let (ticket, state) = (self.ticket(), self.state());
+        state.check_records::<Lease>("")?;
+        for lease in Lease::all(&state) {
             if let Some(object) = held(&lease).filter(|_| self.holder.as_deref() != Some(&lease.id))
             {
                 return Err(ServerError::Locked(lease.refusal(&object)));

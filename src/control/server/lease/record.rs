@@ -6,14 +6,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use stead_model::bind_mount::bind_mounts;
-use stead_model::volume_use::VolumeUse;
-use stead_model::{Job, JobKey, NodeId, TaskGroup, VariableKey, project};
+use stead_model::{Job, JobKey, NodeId, VariableKey, project};
 use stead_state::records::Record;
 use stead_state::{Operation, State};
 
-/// Instances of a group whose volumes are compared with those of a lease.
-const MAX_INSTANCES: u64 = 64;
+use super::hold::Hold;
 
 /// A volume on any node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,6 +38,10 @@ pub struct Lease {
     pub nodes: BTreeSet<NodeId>,
     /// Whether a phase keeps failing. Backups and unrelated operations then do not wait.
     pub is_stuck: bool,
+    /// At most one for each of `jobs`.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub holds: Vec<Hold>,
 }
 
 impl Record for Lease {
@@ -120,16 +121,9 @@ impl Lease {
 
     /// Names a leased volume that `job` would mount.
     pub(super) fn held_mount(&self, job: &Job) -> Option<String> {
-        let of_group = |group: &TaskGroup| {
-            let count = u64::try_from(group.count).unwrap_or_default().min(MAX_INSTANCES);
-            let volumes = (0..count).flat_map(|index| VolumeUse::of_instance(job, group, index));
-            let configs = group.tasks.iter().filter_map(|task| task.config.as_ref());
-            let paths = configs.flat_map(bind_mounts).map(|bind| bind.source.to_owned());
-            let mut names = volumes.map(|used| used.name).chain(paths);
-            names.find_map(|name| self.held_volume(&job.namespace, &name))
-        };
         // A refused launch of a periodic job would be lost. The node's hold delays its tasks.
-        job.task_groups.iter().filter(|_| job.parent_id.is_empty()).find_map(of_group)
+        let mut mounts = stead_inventory::of_job(job).filter(|_| job.parent_id.is_empty());
+        mounts.find_map(|it| self.held_volume(&job.namespace, &it.name))
     }
 
     /// The variables of a Compose project are a part of its definition.

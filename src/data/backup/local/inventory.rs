@@ -5,40 +5,22 @@
 
 use std::path::{Component, Path, PathBuf};
 
+pub use stead_inventory::system::is_system;
+use stead_inventory::system::{holds_data, is_host_file};
 use stead_model::image_volume;
 use stead_model::project::{GIT_DATA_SUFFIX, GIT_FILES_SUFFIX};
 
-use super::host_files;
 use super::uses::{PROJECT_FILES, Source, Use};
-use crate::manifest::{DUMPED, EXCLUDED_BY, Item, JobRef, Status};
+use crate::manifest::{DUMPED, EXCLUDED_BY, Item, JobRef, SYSTEM_PATH, Status};
 use crate::options::{BACKUP_META, EVERYTHING, EXCLUDE_META, Mode};
 
-/// Directories that belong to the operating system, with everything below them.
-const SYSTEM_TREES: &[&str] = &[
-    "/bin",
-    "/boot",
-    "/dev",
-    "/etc/localtime",
-    "/etc/timezone",
-    "/lib",
-    "/lib64",
-    "/proc",
-    "/run",
-    "/sbin",
-    "/sys",
-    "/usr/bin",
-    "/usr/lib",
-    "/usr/sbin",
-    "/var/lib/docker",
-    "/var/run",
-];
-/// Directories that belong to the operating system, but whose subdirectories may hold a job's data.
-const SYSTEM_DIRS: &[&str] = &["/", "/etc", "/tmp", "/usr", "/var", "/var/lib", "/var/log"];
-
-/// Returns whether `path` belongs to the operating system.
-pub fn is_system(path: &Path) -> bool {
-    SYSTEM_TREES.iter().any(|tree| path.starts_with(tree))
-        || SYSTEM_DIRS.iter().any(|dir| path == Path::new(dir))
+/// Returns the reason for leaving out a path in a directory of the system.
+pub(crate) fn system_reason(path: &Path, is_written: bool) -> &'static str {
+    if is_system(path) && holds_data(path, is_written) {
+        "it is in a directory of the operating system; hint: move it to a directory such as /srv"
+    } else {
+        SYSTEM_PATH
+    }
 }
 
 /// A volume or the source of a bind mount.
@@ -207,10 +189,10 @@ pub fn assign(volumes: &mut Vec<Volume>, uses: Vec<Use>) {
     for volume in volumes {
         volume.list_users();
         let path = volume.path();
-        let is_host_file =
-            host_files::contains(path) && volume.uses.iter().all(|used| used.task != PROJECT_FILES);
-        if is_system(path) || (is_host_file && volume.is_read_only_bind()) {
-            volume.leave_out(Status::Skipped, host_files::reason(path, volume.is_written()));
+        let is_of_host =
+            is_host_file(path) && volume.uses.iter().all(|used| used.task != PROJECT_FILES);
+        if is_system(path) || (is_of_host && volume.is_read_only_bind()) {
+            volume.leave_out(Status::Skipped, system_reason(path, volume.is_written()));
         }
     }
 }

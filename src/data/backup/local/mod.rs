@@ -14,7 +14,6 @@ pub mod directories;
 pub(crate) mod entries;
 pub mod freezer;
 pub mod fs_snapshot;
-pub(crate) mod host_files;
 pub mod inventory;
 pub(crate) mod kernel;
 pub mod links;

@@ -1,18 +1,16 @@
-//! The data that jobs mount, according to their definitions. Stopped jobs have no other record.
+//! The inventory's mounts in the form in which a node gets them, with the options of their tasks.
 //!
 //! Pure: no I/O, clock or randomness.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use stead_model::bind_mount::bind_mounts;
+use stead_inventory::{Kind, Mount};
 use stead_model::volume_claim::VolumeClaims;
-use stead_model::{
-    Job, JobType, Task, TaskGroup, host_volume, image_volume, named_volume, project,
-};
+use stead_model::{Job, Task, TaskGroup, project};
 
 use crate::details::TaskImage;
-use crate::manifest::{ANONYMOUS, JobRef};
+use crate::manifest::{ANONYMOUS, JobRef, UNCONFINED};
 use crate::options::{Purpose, TaskOptions};
 
 /// [`Use::task`] of a project's files, and the name by which a job excludes them.
@@ -20,8 +18,9 @@ pub(crate) const PROJECT_FILES: &str = "project-files";
 
 /// The reason with which a node of version 0.3.0 skips a sticky disk. Later ones save it.
 pub(crate) const EPHEMERAL: &str = "ephemeral disks are not backed up";
-/// Instances of a group whose volumes are attributed to it while it is stopped.
-pub(crate) const MAX_INSTANCES: u64 = 64;
+/// The reason for a host path that no running task shows.
+pub(crate) const VARIABLE: &str = "its path has a variable that only a running task expands; hint: \
+    use a fixed path, or exclude the mount";
 
 /// The source of a mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,43 +63,51 @@ pub fn owner(job: &Job) -> JobRef {
     JobRef { namespace: key.namespace.to_string(), id: key.id.to_string() }
 }
 
-/// Returns the mounts of the instance of `group` with this index. Host paths that contain variables
-/// are left out.
-pub fn declared(job: &Job, group: &TaskGroup, index: u64) -> Vec<Use> {
-    let mut uses = Vec::new();
-    for task in &group.tasks {
-        let options = TaskOptions::of(job, group, task);
-        for (source, target, writes) in mounts(job, group, task, index) {
-            let (job, options, task) = (owner(job), options.clone(), task.name.clone());
-            uses.push(Use { job, source, target: target.into(), writes, options, task });
-        }
-    }
-    uses
+fn source(mount: Mount<'_>) -> Source {
+    let reason = match mount.kind {
+        Kind::Block => return Source::Block(mount.name),
+        Kind::Named(_) | Kind::Image => return Source::Named(mount.name),
+        Kind::Path | Kind::System => return Source::Path(mount.name.into()),
+        Kind::Csi => "CSI volumes are not backed up",
+        Kind::Variable => VARIABLE,
+        Kind::StickyDisk => EPHEMERAL,
+        Kind::Anonymous => ANONYMOUS,
+        Kind::Unknown => UNCONFINED,
+    };
+    Source::Unsupported { name: mount.name, reason: reason.to_owned() }
 }
 
-/// Like [`declared`], with the volumes of images, the options for `purpose`, and [`task_key`]s.
+fn to_use(job: &Job, mount: Mount<'_>, options: TaskOptions, task: String) -> Use {
+    let (target, writes) = (mount.target.into(), mount.writes);
+    Use { job: owner(job), source: source(mount), target, writes, options, task }
+}
+
+/// Returns the mounts that the instance of `group` with this index has in its definition. Host paths
+/// with variables of the node are left out.
+pub fn declared(job: &Job, group: &TaskGroup, index: u64) -> Vec<Use> {
+    let mut mounts = stead_inventory::of_instance(job, group, index);
+    mounts.retain(|it| !matches!(it.kind, Kind::Image | Kind::Variable | Kind::Unknown));
+    let convert = |mount: Mount<'_>| {
+        let task = mount.task;
+        to_use(job, mount, TaskOptions::of(job, group, task), task.name.clone())
+    };
+    mounts.into_iter().map(convert).collect()
+}
+
+/// Returns the inventory of an instance, with the options for `purpose`, and [`task_key`]s.
 pub(crate) fn of_instance(job: &Job, group: &TaskGroup, index: u64, purpose: Purpose) -> Vec<Use> {
-    let mut uses = Vec::new();
-    for task in &group.tasks {
-        let mut mounts = mounts(job, group, task, index);
-        if image_volume::is_kept(job, group, task, true) {
-            let name = image_volume::name(job, &group.name, &task.name, index);
-            mounts.push((Source::Named(name), "", true));
-        }
-        for (source, target, writes) in mounts {
-            let (options, task) =
-                (purpose.options(job, group, task), task_key(&group.name, &task.name));
-            uses.push(Use {
-                job: owner(job),
-                source,
-                target: target.into(),
-                writes,
-                options,
-                task,
-            });
-        }
-    }
-    uses
+    let mut mounts = stead_inventory::of_instance(job, group, index);
+    mounts.retain(|it| match it.kind {
+        Kind::Variable => it.writes,
+        // The plan of a change names these without the node.
+        Kind::Unknown => purpose == Purpose::Backup,
+        _ => true,
+    });
+    let convert = |mount: Mount<'_>| {
+        let task = mount.task;
+        to_use(job, mount, purpose.options(job, group, task), task_key(&group.name, &task.name))
+    };
+    mounts.into_iter().map(convert).collect()
 }
 
 /// Gives the mounts of each task the options that it has in a `newer` definition.
@@ -115,11 +122,6 @@ pub(crate) fn adopt_options(older: &mut [Use], newer: &[Use]) {
 /// Returns the [`Use::task`] that identifies a task within its job.
 pub(crate) fn task_key(group: &str, task: &str) -> String {
     format!("{group}/{task}")
-}
-
-/// Returns the name of a group's sticky disk.
-pub(crate) fn disk_name(job: &Job, group: &TaskGroup) -> String {
-    format!("ephemeral disk of {}.{}", owner(job).id, group.name)
 }
 
 /// Returns the group in a [`task_key`]. The name of a task has no slash.
@@ -148,79 +150,5 @@ pub(crate) fn image(job: &Job, group: &TaskGroup, task: &Task) -> Option<TaskIma
         task,
         image: image.to_owned(),
         ..TaskImage::default()
-    })
-}
-
-/// Returns the source and the target of each mount, and whether it is writable.
-fn mounts<'a>(
-    job: &Job,
-    group: &TaskGroup,
-    task: &'a Task,
-    index: u64,
-) -> Vec<(Source, &'a str, bool)> {
-    let unsupported = |name, reason: &str| Source::Unsupported { name, reason: reason.to_owned() };
-    let mut mounts = Vec::new();
-    for mount in &task.volume_mounts {
-        let Some(request) = group.volumes.get(&mount.volume) else { continue };
-        let name = host_volume::source_name(request, index);
-        let source = if host_volume::is_host(request) {
-            Source::Block(name)
-        } else {
-            unsupported(name, "CSI volumes are not backed up")
-        };
-        mounts.push((source, mount.destination.as_str(), !mount.read_only && !request.read_only));
-    }
-    if group.ephemeral_disk.sticky || group.ephemeral_disk.migrate {
-        mounts.push((unsupported(disk_name(job, group), EPHEMERAL), "", true));
-    }
-    let written = named_volume::of_task(task);
-    if !written.is_empty() {
-        let alone = TaskGroup { tasks: vec![task.clone()], ..group.clone() };
-        for used in named_volume::of_instance(job, &alone, index) {
-            let target = written.iter().find(|it| it.name == used.name).map_or("", |it| it.target);
-            mounts.push((Source::Named(used.name), target, !used.read_only));
-        }
-    }
-    let config = task.config.as_ref().filter(|_| task.has_bind_mounts());
-    for bind in config.map(bind_mounts).unwrap_or_default() {
-        let target = config.and_then(|it| bind_target(it, bind.source)).unwrap_or_default();
-        if bind.source.contains("${") || written.iter().any(|it| it.name == bind.source) {
-            continue;
-        }
-        if bind.source.starts_with('/') {
-            mounts.push((Source::Path(bind.source.into()), target, !bind.read_only));
-        } else if !bind.read_only && !is_scratch(job, task, bind.source) {
-            let name = format!("{target} of {}.{}", owner(job).id, task.name);
-            mounts.push((unsupported(name, ANONYMOUS), target, true));
-        }
-    }
-    mounts
-}
-
-/// Returns whether a path in the task's directory is meant to end with the allocation.
-fn is_scratch(job: &Job, task: &Task, source: &str) -> bool {
-    let source = Path::new(source.trim_start_matches("./"));
-    let templates = task.templates.iter().map(|it| &it.dest_path);
-    let filled = templates.chain(task.artifacts.iter().map(|it| &it.relative_dest));
-    let mut filled =
-        filled.filter(|it| !it.is_empty()).map(|it| Path::new(it.trim_start_matches("./")));
-    matches!(job.kind, JobType::Batch | JobType::Sysbatch)
-        || source.file_name().is_none()
-        || ["..", "alloc", "local", "secrets", "tmp"].iter().any(|dir| source.starts_with(dir))
-        || filled.any(|path| path.starts_with(source) || source.starts_with(path))
-}
-
-fn bind_target<'a>(
-    config: &'a serde_json::Map<String, serde_json::Value>,
-    source: &str,
-) -> Option<&'a str> {
-    let items = |key| stead_model::bind_mount::items(config, key).iter();
-    let in_entry = items("volumes").find_map(|entry| {
-        entry.as_str()?.strip_prefix(source)?.strip_prefix(':')?.split(':').next()
-    });
-    in_entry.or_else(|| {
-        let block =
-            items("mount").chain(items("mounts")).find(|block| block["source"] == source)?;
-        block["target"].as_str()
     })
 }

@@ -8,8 +8,8 @@ use stead_model::{Job, Task, TaskGroup};
 
 use super::{ACCEPTED, MISSING, Past, accept_command, basis};
 use crate::cause::Cause;
-use crate::local::uses::{self, MAX_INSTANCES, Source, Use};
-use crate::manifest::{BESIDE_VOLUMES, IN_MEMORY, Item, Kind, SPECIAL_FILE, SYSTEM_PATH, Status};
+use crate::local::uses::{self, Source, Use};
+use crate::manifest::{BESIDE_VOLUMES, Item, Kind, Status};
 use crate::options::{self, Dump, Mode, Purpose, TaskOptions};
 
 /// Returns the item of an instance's dump, if the task has one.
@@ -32,7 +32,7 @@ pub(crate) fn declared(job: &Job, group: &TaskGroup, task: &Task, index: u64) ->
 fn all(job: &Job, items: &[Item]) -> Vec<(Item, bool)> {
     let mut found = Vec::new();
     for group in &job.task_groups {
-        let count = u64::try_from(group.count).unwrap_or_default().clamp(1, MAX_INSTANCES);
+        let count = stead_inventory::instances(group).end;
         for (task, index) in group.tasks.iter().flat_map(|it| std::iter::repeat(it).zip(0..count)) {
             let dump = declared(job, group, task, index);
             found
@@ -94,7 +94,10 @@ fn are_saved(mounts: &[Use], items: &[Item]) -> bool {
             [&item.name, &item.host_path].iter().any(|it| Path::new(it).starts_with(name(used)))
         };
         item.kind == Kind::Volume
-            && ![SYSTEM_PATH, SPECIAL_FILE, IN_MEMORY].contains(&item.reason.as_str())
+            && !matches!(
+                item.cause(),
+                Some(Cause::SystemPath | Cause::SpecialFile | Cause::InMemory | Cause::Unconfined)
+            )
             && mounts.iter().any(|used| item.jobs.contains(&used.job) && is_named(used))
     };
     let is_whole = |item: &Item| {

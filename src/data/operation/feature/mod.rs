@@ -14,6 +14,8 @@ use stead_model::JobKey;
 use stead_view::DataOperation;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
+#[doc(hidden)]
+pub use self::leader::holds;
 pub use self::leader::{Request, drive_all, drive_on, jobs, load};
 use crate::phases::Phase;
 use crate::{Cause, Lease};
@@ -37,6 +39,11 @@ pub trait Operation: Send + Sync {
     /// phase must itself notice a change of its jobs.
     fn needs_lease(&self) -> bool {
         true
+    }
+
+    /// Returns whether the jobs that are still held must not start when the lease is released.
+    fn leaves_jobs_stopped(&self) -> bool {
+        false
     }
 
     /// Performs the current phase, and returns the next one, or `None` in the last. The future may

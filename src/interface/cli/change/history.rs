@@ -2,8 +2,8 @@
 
 use clap::{Args as _, FromArgMatches as _};
 use serde_json::json;
-use stead_model::reason::SHARED_OMITTED;
 use stead_plan::api::{self, Event, Plan, Request, Undo};
+use stead_plan::risk::Kind;
 use stead_plan::store::Effect;
 
 use crate::backup::restore;
@@ -111,7 +111,7 @@ pub(crate) async fn undo(args: UndoArgs, connection: &Connection) -> Outcome {
     let started = record.propose(&request, &plan.risks).await?.ok_or_else(too_old)?;
     let result = record.verdict(&started.progress).await?;
     output::line(format!("Returned {} to version {}. Result: {result}", job.id, target.target()));
-    Ok(if result.contains(SHARED_OMITTED) { 2 } else { 0 })
+    Ok(if started.plan.risks.iter().any(|it| it.kind == Kind::SharedData) { 2 } else { 0 })
 }
 
 fn describe(name: &str, plan: &Plan, target: &Event) -> String {

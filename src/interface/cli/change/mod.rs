@@ -88,8 +88,8 @@ impl Record<'_> {
     /// Has the leader take a snapshot if a one-off container has new code, and waits for it.
     pub(crate) async fn prepare_run(self, request: &RunRequest) -> Result<(), Failure> {
         let Started { plan, progress } = match self.about(api::prepare_run().body(request)).await {
-            // An older agent, or a token that can only run jobs.
-            Err(error) if matches!(error.status, Some(403..=405)) => return Ok(()),
+            // An agent of 0.4.0 or earlier.
+            Err(error) if matches!(error.status, Some(404 | 405)) => return Ok(()),
             started => started?,
         };
         if !progress.id.is_empty() {

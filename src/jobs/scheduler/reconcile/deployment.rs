@@ -8,6 +8,7 @@ use stead_model::reason::DeploymentCause;
 use stead_model::{Deployment, DeploymentId, DeploymentStatus, Job, TaskGroup, Timestamp};
 
 use super::{AllocSet, Reconciler, status_update};
+use crate::hold;
 
 pub(crate) const STOPPED: &str = "Cancelled because job is stopped";
 pub(crate) const NEWER_JOB: &str = "Cancelled due to newer version of job";
@@ -80,12 +81,13 @@ impl Reconciler<'_, '_> {
         &mut self,
         job: &Job,
         group: &TaskGroup,
-        state: DeploymentState,
+        mut state: DeploymentState,
         all: &AllocSet,
         updates: usize,
     ) {
         let is_rolling = group.update.as_ref().is_some_and(|update| update.max_parallel > 0);
-        if !is_rolling || state.desired_total == 0 {
+        // The held groups could not join the deployment later.
+        if !is_rolling || state.desired_total == 0 || !self.held.is_empty() {
             return;
         }
         let of_version = |alloc: &&Arc<stead_model::Allocation>| {
@@ -95,7 +97,11 @@ impl Reconciler<'_, '_> {
                 .is_some_and(|j| j.version == job.version && j.create_index == job.create_index)
         };
         if updates == 0 && all.iter().any(|alloc| of_version(&alloc)) {
-            return;
+            if !hold::resumes(all) {
+                return;
+            }
+            // This version has written the data, which an earlier one must not get.
+            state.auto_revert = false;
         }
         if self.deployment.is_none() {
             let id = DeploymentId::from(self.placer.fresh_id());

@@ -330,6 +330,11 @@ impl Reconciler<'_, '_> {
                 destructive.push(Arc::clone(alloc));
             }
         }
+        // Canaries need a deployment, which begins only after the hold on the other groups.
+        let has_canaries = group.update.as_ref().is_some_and(|it| it.canary > 0);
+        if has_canaries && self.deployment.is_none() && !self.held.is_empty() {
+            ignore += as_u64(std::mem::take(&mut destructive).len());
+        }
         self.count(&group.name, |d| {
             d.ignore += ignore;
             d.in_place_update += as_u64(in_place);

@@ -37,6 +37,7 @@ use stead_model::{
     Timestamp,
 };
 
+use super::hold::Held;
 use super::input::Input;
 use super::placer::Placer;
 
@@ -128,6 +129,7 @@ pub struct Reconciler<'p, 'a> {
     placer: &'p mut Placer<'a>,
     now: Timestamp,
     is_batch: bool,
+    held: Held,
     /// The unfinished deployment of this job version.
     deployment: Option<Deployment>,
     /// The previous or already successful deployment.
@@ -148,6 +150,7 @@ impl<'p, 'a> Reconciler<'p, 'a> {
             placer,
             now,
             is_batch: input.kind() == stead_model::JobType::Batch,
+            held: Held::of(input),
             deployment: None,
             old_deployment: None,
             deployment_is_new: false,
@@ -184,6 +187,10 @@ impl<'p, 'a> Reconciler<'p, 'a> {
         let mut complete = true;
         for group in &job.task_groups {
             let mut allocs = groups.remove(group.name.as_str()).unwrap_or_default();
+            if self.held.contains(&group.name) {
+                self.stop_all(&allocs);
+                continue;
+            }
             allocs.sort_by(|a, b| {
                 (a.index(), a.create_index, &a.id).cmp(&(b.index(), b.create_index, &b.id))
             });
@@ -232,7 +239,9 @@ impl<'p, 'a> Reconciler<'p, 'a> {
             self.count(&alloc.task_group, |d| d.stop += 1);
             let may_return =
                 self.input.job.as_ref().is_some_and(|job| job.stop) && keeps_containers(&alloc);
-            self.stop(alloc, if may_return { JOB_STOPPED } else { reason::NOT_NEEDED });
+            let otherwise = if may_return { JOB_STOPPED } else { reason::NOT_NEEDED };
+            let reason = self.held.reason(&alloc).unwrap_or(otherwise);
+            self.stop(alloc, reason);
         }
         for alloc in running(sorted.lost) {
             self.count(&alloc.task_group, |d| d.stop += 1);

@@ -280,7 +280,9 @@ fn failure_class(alloc: &Allocation, is_batch: bool) -> FailureClass {
 /// Whether all tasks completed successfully without being killed.
 pub fn ran_successfully(alloc: &Allocation) -> bool {
     if alloc.task_states.is_empty() {
-        return alloc.client_status == ClientStatus::Complete;
+        // A node completes an allocation that is stopped before its start.
+        return alloc.client_status == ClientStatus::Complete
+            && alloc.desired_description != stead_model::container::HELD;
     }
     alloc.task_states.values().all(|task| task.is_successful() && !task.was_ended())
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use stead_feature::{Route, decode, fail, respond, routes};
-use stead_http::feature_api::{FeatureRequest, FeatureResponse};
+use stead_http::feature_api::{FeatureRequest, FeatureResponse, Resource};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Capability::{PlanJob, ReadJob, RegisterJob, SubmitJob};
 use stead_model::acl::Permission;
@@ -72,6 +72,7 @@ async fn snapshot(
     request: FeatureRequest<'_>,
 ) -> NodeApiResult<FeatureResponse> {
     let (session, own) = (session(cx, request)?, Arc::clone(cx));
+    request.require_control(&session.key.namespace, [Resource::Job(session.key.id.to_string())])?;
     let body: RunRequest = decode(request.body)?;
     cx.projects
         .detach(Box::pin(async move { respond(&ahead::start(&own, &session, &body).await?) }))

@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use super::{Periodic, is_missed, overlaps};
 use crate::Server;
 use crate::leader::event_loop;
+use crate::lease::hold::Hold;
 
 /// Runs the loop. `changed` receives the keys of jobs that may have changed.
 pub(crate) async fn run(server: Server, tasks: TaskSet, changed: mpsc::Receiver<JobKey>) {
@@ -34,7 +35,9 @@ pub(crate) async fn run(server: Server, tasks: TaskSet, changed: mpsc::Receiver<
             tasks.spawn("launch", async move {
                 let launch = || async {
                     let state = server.state();
-                    let is_active = state.job(&job.key()).is_some_and(|now| !now.is_stopped());
+                    let is_active = state
+                        .job(&job.key())
+                        .is_some_and(|now| !now.is_stopped() && Hold::on(&state, now).is_empty());
                     // If retries ran past the next launch time, drop this launch in favour of that
                     // one.
                     if !is_active || is_missed(&job, at, crate::now()) || overlaps(&state, &job) {

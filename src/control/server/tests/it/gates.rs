@@ -64,6 +64,22 @@ async fn only_a_new_use_waits_for_an_older_server() {
 }
 
 #[tokio::test]
+async fn a_server_of_0_4_0_never_meets_the_journal_of_a_change() {
+    let dir = tempfile::tempdir().unwrap();
+    let harness = start(dir.path()).await;
+    assert_eq!(check_member(&harness.server.state(), &member("0.4.0")), Ok(()));
+    let key = VariableKey::new("_maintenance", "changes/journals/a");
+    let items = Items([("json".to_owned(), "{}".to_owned())].into());
+    harness.server.put_reserved_variable(key, &items, None).await.unwrap();
+    assert!(check_member(&harness.server.state(), &member("0.4.0")).is_err());
+    for (version, is_open) in [("0.4.0", false), (env!("CARGO_PKG_VERSION"), true)] {
+        set_peer(&harness, version).await;
+        assert_eq!(harness.server.require(Gate::CHANGES).is_ok(), is_open, "{version}");
+    }
+    harness.shutdown().await;
+}
+
+#[tokio::test]
 async fn a_reserved_variable_needs_the_release_of_its_feature() {
     let dir = tempfile::tempdir().unwrap();
     let harness = start(dir.path()).await;

@@ -6,6 +6,7 @@ mod csi;
 mod failures;
 mod gates;
 mod harness;
+mod holds;
 mod lifecycle;
 mod nodes;
 mod one_time_tokens;

@@ -17,7 +17,7 @@ use stead_sys::clock;
 use super::project_files;
 use super::records::SETTINGS;
 use crate::feature::Backups;
-use crate::local::uses::{self, MAX_INSTANCES, Source, Use};
+use crate::local::uses::{self, Source, Use};
 use crate::manifest::{JobRef, Manifest};
 use crate::options::Purpose;
 use crate::placement;
@@ -78,7 +78,7 @@ pub(super) async fn remember(store: &Store, job: &Job) {
     };
     for group in &job.task_groups {
         new.may_bind |= group.tasks.iter().any(project::may_mount_host_paths);
-        let instances = 0..group.count.unsigned_abs().clamp(1, MAX_INSTANCES);
+        let instances = stead_inventory::instances(group);
         for used in
             instances.flat_map(|index| uses::of_instance(job, group, index, Purpose::Backup))
         {

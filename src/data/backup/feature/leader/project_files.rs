@@ -70,9 +70,16 @@ pub(crate) async fn put(store: &Store, files: ProjectFiles) -> NodeApiResult<()>
 pub(crate) fn uses(store: &Store, job: &Job) -> Vec<Use> {
     let Some(directory) = project::directory(job) else { return Vec::new() };
     let owner = uses::owner(job);
-    let record = store.get::<ProjectFiles>(&key(&owner)).ok().flatten();
-    let paths =
-        record.filter(|it| it.directory == directory).map(|it| it.paths).unwrap_or_default();
+    let sources = match store.get::<ProjectFiles>(&key(&owner)) {
+        Ok(record) => {
+            let record = record.filter(|it| it.directory == directory);
+            record.into_iter().flat_map(|it| it.paths).map(Source::Path).collect()
+        }
+        Err(error) => {
+            let reason = format!("{}; hint: run `stead compose up` in its directory", error.text);
+            vec![Source::Unsupported { name: format!("files of project {}", job.id), reason }]
+        }
+    };
     let mut options = TaskOptions { mode: Mode::Off, excludes: Vec::new() };
     for group in &job.task_groups {
         for own in group.tasks.iter().map(|task| TaskOptions::of(job, group, task)) {
@@ -86,5 +93,5 @@ pub(crate) fn uses(store: &Store, job: &Job) -> Vec<Use> {
         let (job, target, task) = (owner.clone(), target.clone(), task.clone());
         Use { job, source, target, writes: false, options: options.clone(), task }
     };
-    paths.into_iter().map(Source::Path).map(read).collect()
+    sources.into_iter().map(read).collect()
 }

@@ -221,8 +221,19 @@ async fn record(cx: &Backups, store: &Store, view: &BackupOperation) -> NodeApiR
 
 /// Raises or resolves the alert about a missing backup, and returns the time at which it is due.
 async fn report_missing(cx: &Backups, store: &Store) -> Option<i64> {
-    let settings: Settings = store.get(SETTINGS).ok()??;
-    let due = due(cx, store, &settings).ok()?;
+    let settings = store.get::<Settings>(SETTINGS).transpose()?;
+    let due = match settings.and_then(|it| due(cx, store, &it)) {
+        Ok(due) => due,
+        // A locked keyring has its own report, and ends by itself.
+        Err(error) if error.kind != ErrorKind::Internal => return None,
+        Err(error) => {
+            let title = "No backup can be scheduled";
+            cx.alerts
+                .raise(Alert::new(Event::BackupMissing, alerts::SUBJECT, title, &error.text))
+                .await;
+            return None;
+        }
+    };
     if due.missing.is_some_and(|time| time <= now()) {
         let title = "No scheduled backup has succeeded in time";
         let detail = "Run `stead backup status` for the last backups.";

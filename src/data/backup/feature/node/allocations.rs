@@ -32,7 +32,7 @@ fn volume(local: &Local<'_>, data: &LocalData) -> Option<Volume> {
     let (job, group) = data.alloc.job.as_deref().zip(data.alloc.group())?;
     let instance =
         data.alloc.index().filter(|it| *it > 0).map(|it| format!(".{it}")).unwrap_or_default();
-    let (disk, mut excluded) = (uses::disk_name(job, group), Vec::new());
+    let (disk, mut excluded) = (stead_inventory::disk_name(job, group), Vec::new());
     let (name, target, owner) = match &data.part {
         Part::Shared => (format!("{disk}{instance}"), "/alloc/data", None),
         Part::Local(task) => (format!("{disk}{instance}, task {task}"), "/local", Some(task)),

@@ -6,7 +6,7 @@ use stead_model::{Job, Node, project};
 
 use crate::feature::Backups;
 use crate::feature::leader::{former, project_files};
-use crate::local::uses::{self, MAX_INSTANCES, Source, Use};
+use crate::local::uses::{self, Source, Use};
 use crate::options::Purpose;
 use crate::placement::may_have_binds;
 
@@ -60,11 +60,19 @@ fn declared_for(cx: &Backups, node: &Node, purpose: Purpose, jobs: Option<&[Job]
             let may_bind = node.attributes.contains_key(HOST_PATHS_ATTRIBUTE)
                 || group.tasks.iter().any(project::may_mount_host_paths);
             let mut of_group: Vec<Use> = Vec::new();
-            let count = u64::try_from(group.count).unwrap_or_default().clamp(1, MAX_INSTANCES);
-            for used in (0..count).flat_map(|index| uses::of_instance(job, group, index, purpose)) {
-                let applies = match used.source {
+            let runs_here = state.allocs_by_node_non_terminal(&node.id).any(|it| {
+                let owner = it.job.as_deref().map(uses::owner);
+                it.task_group == group.name && owner == Some(uses::owner(job))
+            });
+            let instances = stead_inventory::instances(group);
+            for used in instances.flat_map(|index| uses::of_instance(job, group, index, purpose)) {
+                let applies = match &used.source {
                     Source::Block(_) | Source::Named(_) => true,
                     Source::Path(_) => may_be_here && may_bind,
+                    // The node reports the expanded path.
+                    Source::Unsupported { reason, .. } if reason == uses::VARIABLE => {
+                        may_be_here && may_bind && !runs_here
+                    }
                     Source::Unsupported { .. } => may_be_here,
                 };
                 if applies && !of_group.contains(&used) {

@@ -12,6 +12,7 @@ use stead_client::volume::host::imported;
 use stead_client::volume::writers::Writers;
 use stead_driver::HostMount;
 use stead_http::node_api::NodeApiResult;
+use stead_inventory::system::is_host_file;
 use stead_model::{Allocation, JobType, image_volume};
 use stead_sys::sort::Order as _;
 use stead_sys::tasks::blocking;
@@ -20,7 +21,7 @@ use super::{Local, dump, failed};
 use crate::local::inventory::{self, Volume};
 
 use crate::local::uses::{self, Source, Use};
-use crate::local::{host_files, nested, paths};
+use crate::local::{nested, paths};
 use crate::manifest::{ABSENT, AGENT_DIR, Item, LINKED, SPECIAL_FILE, SYSTEM_PATH, Status, TARGET};
 use crate::options::{Dump, Purpose};
 use crate::verdict::dumps;
@@ -182,7 +183,7 @@ async fn take(
         let mut volume = Volume { item, ..Volume::default() };
         if info.read_only {
             read_only.push(volume.item.volume_key.clone());
-            if host_files::contains(&info.path) {
+            if is_host_file(&info.path) {
                 volume.leave_out(Status::Skipped, SYSTEM_PATH);
             }
         }
@@ -460,7 +461,7 @@ async fn inspect(local: &Local<'_>, volume: &mut Volume, writable: &Arc<Vec<Path
         Ok((None, ..)) => ABSENT,
         Ok((_, true, _)) => "it is on a network file system",
         Ok((_, _, real)) if inventory::is_system(&real) => {
-            host_files::reason(&real, volume.is_written())
+            inventory::system_reason(&real, volume.is_written())
         }
         Ok((Some(meta), _, real)) if meta.is_dir() || meta.is_file() => {
             volume.item.is_file = meta.is_file();

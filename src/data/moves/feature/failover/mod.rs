@@ -48,6 +48,7 @@ pub(super) async fn lead(cx: &Arc<Moves>, store: &Store) {
     let changes = store.0.watch().wait_for(&[RECORD_TOPIC, Topic::Table(Table::Nodes)]);
     let unfinished = || {
         let state = store.0.state();
+        state.check_records::<Entry>("").map_err(stead_server::ServerError::from)?;
         let is_due = |it: &Entry| {
             it.step.is_active()
                 || (it.step == FailoverPhase::Waiting && retire::awaited(&state, it).is_none())

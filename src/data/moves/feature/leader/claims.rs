@@ -30,6 +30,11 @@ impl Record for Row {
     const PREFIX: &'static str = "volume_claims/";
 }
 
+/// Fails if any claims cannot be decoded, because [`changes`] would not direct them.
+pub(super) fn check(state: &State) -> Result<(), stead_server::ServerError> {
+    Ok(state.check_records::<Row>("")?)
+}
+
 /// Returns the jobs that a move has tied to `node`, as `namespace/id`.
 pub(crate) fn tied_to(state: &State, node: &NodeId) -> Vec<String> {
     let is_tied =

@@ -7,17 +7,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stead_backup::cause::Cause;
-use stead_backup::local::inventory;
 use stead_backup::manifest::{self, JobRef, Status};
-use stead_model::bind_mount::bind_mounts;
+use stead_inventory::{Kind as StoreKind, Mount};
 use stead_model::colocation::Links;
 use stead_model::endpoint::Endpoint;
 use stead_model::named_volume::Backing;
 use stead_model::volume_claim::{VolumeClaim, VolumeLocality};
-use stead_model::volume_use::VolumeUse;
 use stead_model::{
-    Allocation, DeploymentStatus, Job, JobKey, JobType, Node, NodeId, TaskGroup, host_data,
-    image_volume, job_meta, project,
+    Allocation, DeploymentStatus, Job, JobKey, JobType, Node, NodeId, TaskGroup, job_meta, project,
 };
 use stead_state::State;
 use stead_sys::sort::CollectMap as _;
@@ -91,8 +88,9 @@ fn infer_node(
     index: u64,
     newest: Option<&Allocation>,
 ) -> Option<NodeId> {
-    let uses = VolumeUse::of_instance(job, group, index);
-    let only_holder = uses.iter().filter(|used| used.backing == Backing::Local).find_map(|used| {
+    let mounts = stead_inventory::of_instance(job, group, index);
+    let uses = mounts.iter().filter_map(Mount::volume_use);
+    let only_holder = uses.filter(|used| used.backing == Backing::Local).find_map(|used| {
         let mut volumes = state.host_volumes(&job.namespace).filter(|volume| used.selects(volume));
         volumes.next().filter(|_| volumes.next().is_none()).map(|volume| volume.node_id)
     });
@@ -129,7 +127,14 @@ pub(crate) fn user(
     let group = job.group(&instance.group)?;
     let of_system = "it is a system job, which has its own data on each node";
     let (mut uses, mut obstacle) = (Vec::new(), is_system(job).then(|| of_system.to_owned()));
-    for used in VolumeUse::of_instance(job, group, instance.index) {
+    for mount in stead_inventory::of_instance(job, group, instance.index) {
+        if mount.kind == StoreKind::Variable && mount.writes {
+            obstacle = Some(format!("its host path {} has a variable", mount.name));
+        } else if matches!(mount.kind, StoreKind::Path | StoreKind::System) {
+            let item = intern(items, Item::new(&mount.name, Kind::HostPath, &mount.name));
+            uses.push(Use { item, writes: mount.writes });
+        }
+        let Some(used) = mount.volume_use() else { continue };
         let located = used.locate(node, &job.namespace);
         if used.name.contains('*') && used.backing == Backing::Local {
             obstacle =
@@ -149,25 +154,6 @@ pub(crate) fn user(
             }),
         };
         uses.extend(item.map(|item| Use { item, writes: used.writes }));
-    }
-    for name in image_volume::of_instance(job, group, instance.index) {
-        let is_it = |item: &Item| {
-            item.volume().is_some_and(|it| it.namespace == job.namespace && it.name == name)
-        };
-        uses.extend(items.iter().position(is_it).map(|item| Use { item, writes: true }));
-    }
-    let tasks = group.tasks.iter().filter(|task| task.has_bind_mounts());
-    for bind in tasks.filter_map(|task| task.config.as_ref()).flat_map(bind_mounts) {
-        // Nomad's variables at the start of a path name the allocation's directories.
-        let may_be_absolute = bind.source.starts_with('/')
-            || (bind.source.starts_with("${") && !bind.source.starts_with("${NOMAD_"))
-            || bind.source.starts_with("${NOMAD_META_");
-        if may_be_absolute && !bind.source.contains("${") {
-            let item = intern(items, Item::new(bind.source, Kind::HostPath, bind.source));
-            uses.push(Use { item, writes: !bind.read_only });
-        } else if may_be_absolute && !bind.read_only {
-            obstacle = Some(format!("its host path {} has a variable", bind.source));
-        }
     }
     let is_named = constraints::names(job, node);
     Some(User {
@@ -216,6 +202,17 @@ fn is_of(User { instance, .. }: &User, job: &JobRef) -> bool {
     instance.job == JobKey::new(job.namespace.as_str(), job.id.as_str())
 }
 
+/// Returns a warning for each store of the instances that no move can copy.
+pub(crate) fn unknown_files(state: &State, instances: &[Instance]) -> BTreeSet<String> {
+    let groups = instances.iter().filter_map(|it| {
+        let job = state.job(&it.job)?;
+        Some(stead_inventory::of_instance(job, job.group(&it.group)?, it.index))
+    });
+    let unknown = groups.flatten().filter(|it| it.kind == StoreKind::Unknown);
+    let text = "outside its volumes are not copied; hint: if it has any, copy them yourself";
+    unknown.map(|it| format!("{} {text}", it.name)).collect()
+}
+
 /// Returns the reason why an instance cannot be stopped and placed again.
 pub(crate) fn stop_obstacle(state: &State, instance: &Instance) -> Option<String> {
     let job = state.job(&instance.job).filter(|job| !is_system(job))?;
@@ -240,12 +237,13 @@ pub(crate) fn stop_obstacle(state: &State, instance: &Instance) -> Option<String
 /// then runs twice while its old node is cut off, so it must have no data and no address on a LAN.
 pub(crate) fn may_follow(state: &State, job: &Job) -> bool {
     let is_stateless = |group: &TaskGroup| {
-        let exists = |name: String| state.host_volumes(&job.namespace).any(|it| it.name == name);
-        !host_data::is_unconfined(group)
-            && group.volumes.values().all(|it| it.read_only)
-            && VolumeUse::of_instance(job, group, 0).iter().all(|it| !it.writes)
-            && host_data::writable_paths(group).all(|it| inventory::is_system(Path::new(it)))
-            && !image_volume::of_instance(job, group, 0).any(exists)
+        let has_data = |mount: &Mount<'_>| match mount.kind {
+            StoreKind::Image => state.host_volumes(&job.namespace).any(|it| it.name == mount.name),
+            // Each allocation has its own.
+            StoreKind::StickyDisk | StoreKind::Anonymous => false,
+            _ => mount.writes_data(),
+        };
+        !stead_inventory::of_instance(job, group, 0).iter().any(has_data)
             && stead_model::cni::requested_addresses(group).is_empty()
             && Endpoint::of(group).networks.values().all(|it| it.lan.is_none())
     };

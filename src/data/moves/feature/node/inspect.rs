@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 use stead_backup::feature::node::{active_users, escaped_dirs, users};
-use stead_backup::local::{inventory, paths};
+use stead_backup::local::paths;
 use stead_client::ClientEndpoint;
 use stead_client::volume::access::{DynamicVolume, is_on_network_share};
 use stead_feature::fail;
@@ -33,12 +33,9 @@ pub(super) const RESERVE_BYTES: u64 = 256 << 20;
 const MAX_HASHED_BYTES: u64 = 4 << 20;
 /// Trees in which a new file can run as root.
 const PRIVILEGED_TREES: [&str; 4] = ["/etc", "/root", "/usr", "/var/spool"];
-/// Directories of the operating system whose subdirectories hold data: disks, and Docker's volumes.
-const DATA_DIRS: [&str; 2] = ["/run/media", "/var/lib/docker/volumes"];
 
 fn is_system(path: &Path) -> bool {
-    let is_data = |parent: &Path| DATA_DIRS.iter().any(|dir| parent.starts_with(dir));
-    inventory::is_system(path) && !path.parent().is_some_and(is_data)
+    !stead_inventory::system::holds_data(path, false)
 }
 
 /// The paths of a node that need care. Cheap to clone.

@@ -67,6 +67,12 @@ pub(super) async fn until(store: &Store, topics: &[Topic], is_met: impl Fn(&Stat
 async fn supervise(cx: &Moves, store: &Store) {
     let (mut ids, mut workers) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
+        // Its job would get a second copy.
+        if let Err(error) = store.0.state().check_records::<Set>("") {
+            let error = stead_server::ServerError::from(error);
+            tracing::error!(%error, "failed to read the standby copies");
+            until(store, &TOPICS[..1], |state| state.check_records::<Set>("").is_ok()).await;
+        }
         let sets = Set::all(&store.0.state());
         let uncovered = duty::uncovered(&store.0.state(), &sets);
         for Set { id, .. } in sets {

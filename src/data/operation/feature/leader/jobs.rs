@@ -9,8 +9,8 @@ use stead_feature::{Context, Store, api_error, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobSubmission;
 use stead_model::{
-    AllocId, Allocation, EvalStatus, Index, Job, JobKey, MonotonicTime, Nanos, TaskGroup,
-    Timestamp, project, sleep,
+    AllocId, Allocation, ClientStatus, EvalStatus, Index, Job, JobKey, JobStatus, JobType,
+    MonotonicTime, Nanos, TaskGroup, Timestamp, project, sleep,
 };
 use stead_server::RegisterJob;
 use stead_state::{State, Table, Topic};
@@ -59,14 +59,18 @@ impl Groups {
         Err(Error::conflict(text).hint(format!("move its data to a volume, or {hint}")).into())
     }
 
-    /// Waits until the tasks have exited, after the job was stopped or the groups were scaled to 0.
+    /// Waits until the tasks have exited, after the job was stopped or the groups were held.
     pub async fn await_exit(&self, store: &Store) -> NodeApiResult<()> {
+        let index = store.0.state().index();
         let has_exited = |state: &State| {
-            let index = state.job(&self.job).map(|job| job.job_modify_index);
             let (mut evals, mut allocs) =
                 (state.evals_by_job(&self.job), state.allocs_by_job(&self.job));
-            let is_scheduled =
-                !evals.any(|it| it.status == EvalStatus::Pending && Some(it.create_index) == index);
+            // An earlier evaluation may still place an allocation.
+            let is_scheduled = !evals.any(|it| {
+                it.status == EvalStatus::Pending
+                    && it.wait_until.is_never()
+                    && it.create_index <= index
+            });
             let is_idle =
                 allocs.all(|it| it.is_client_terminal() || !self.contains(&it.task_group));
             (is_scheduled && is_idle).then_some(())
@@ -214,10 +218,19 @@ fn view<'a>(state: &'a State, job: &'a Job, since: Index) -> View<'a> {
     let deployment = deployment.filter(|it| {
         (it.job_create_index, it.job_version) == own && (it.is_active() || it.create_index > since)
     });
+    // The end of a hold does not repeat the completed part of a batch job.
+    let is_done = |it: &Allocation| {
+        matches!(job.kind, JobType::Batch | JobType::Sysbatch)
+            && it.client_status == ClientStatus::Complete
+            && it.version() == job.version
+    };
     let allocs = state.allocs_by_job(&key).map(|alloc| &**alloc).filter(|it| {
         it.create_index >= job.create_index
             && job.group(&it.task_group).is_some()
-            && (it.create_index > since || !it.is_terminal() || project::has_completed(it))
+            && (it.create_index > since
+                || !it.is_terminal()
+                || project::has_completed(it)
+                || is_done(it))
     });
     View { job, deployment, allocs: allocs.collect() }
 }
@@ -289,6 +302,16 @@ pub async fn stop_allocs(
         let requests: Vec<_> = ids.iter().map(|id| store.0.stop_alloc(id, false)).collect();
         futures::future::try_join_all(requests).await?;
     }
+}
+
+/// Waits until the runs of a held periodic or parameterized job have ended.
+#[doc(hidden)]
+pub async fn await_runs(store: &Store, key: &JobKey) -> NodeApiResult<()> {
+    let have_ended = |state: &State| {
+        let is_parent = state.job(key).is_some_and(|job| job.is_parent());
+        (!is_parent || state.children(key).all(|run| run.status == JobStatus::Dead)).then_some(())
+    };
+    await_stop(store, have_ended).await
 }
 
 async fn await_stop<T>(

@@ -10,6 +10,7 @@ use stead_sys::clock;
 use stead_sys::error::ErrorKind;
 use tokio::sync::MutexGuard;
 
+use super::holds;
 use crate::Lease;
 use crate::feature::Engine;
 use crate::health::VERDICT_TIME;
@@ -20,13 +21,16 @@ const RESUME_TIME: Duration = Duration::from_mins(2);
 
 impl Engine {
     /// Releases the leases from before this term that no operation resumes. A leader of an earlier
-    /// release ends an operation, but leaves its lease. Never returns.
+    /// release ends an operation, but leaves its lease. The jobs that it is known to hold stay stopped, because the state of
+    /// their data is unknown. Never returns.
     pub(in crate::feature) async fn release_orphans(&self, store: &Store) {
-        let (leases, mut running) = (Lease::all(&store.0.state()), self.running.subscribe());
-        for Lease { id, .. } in leases {
+        let mut ids = store.0.state().invalid_records::<Lease>("");
+        ids.extend(Lease::all(&store.0.state()).into_iter().map(|lease| lease.id));
+        let mut running = self.running.subscribe();
+        for id in ids {
             let resumed = async { drop(running.wait_for(|all| all.contains_key(&id)).await) };
             if tokio::time::timeout(RESUME_TIME, resumed).await.is_err()
-                && let Err(error) = self.release(store, &id).await
+                && let Err(error) = self.release(&Store(store.0.for_holder(&id)), &id, true).await
             {
                 tracing::warn!(%id, %error, "failed to release a lease without an operation");
             }
@@ -137,7 +141,7 @@ impl Engine {
             wanted.jobs.extend(stored.jobs);
             wanted.volumes.extend(stored.volumes);
             wanted.nodes.extend(stored.nodes);
-            wanted.is_stuck = stored.is_stuck;
+            (wanted.is_stuck, wanted.holds) = (stored.is_stuck, stored.holds);
         }
         if stored.as_ref() != Some(&wanted) {
             put(store, &wanted).await?;
@@ -153,8 +157,18 @@ impl Engine {
         }
     }
 
-    pub(super) async fn release(&self, store: &Store, id: &str) -> NodeApiResult<()> {
-        let Some(lease) = Lease::find(&store.0.state(), id) else { return Ok(()) };
+    pub(super) async fn release(
+        &self,
+        store: &Store,
+        id: &str,
+        stays_stopped: bool,
+    ) -> NodeApiResult<()> {
+        let state = store.0.state();
+        if Lease::find(&state, id).is_none() && state.check_records::<Lease>(id).is_ok() {
+            return Ok(());
+        }
+        let lease = Lease::find(&state, id).unwrap_or_default();
+        holds::end(store, &lease, stays_stopped).await?;
         for key in &lease.jobs {
             self.alerts.unmute_job(&key.namespace, &key.id).await;
         }
@@ -169,6 +183,6 @@ pub(super) async fn mark(store: &Store, id: &str, is_stuck: bool) -> NodeApiResu
     put(store, &lease).await
 }
 
-async fn put(store: &Store, lease: &Lease) -> NodeApiResult<()> {
+pub(super) async fn put(store: &Store, lease: &Lease) -> NodeApiResult<()> {
     Ok(store.0.put_record(&lease.id, lease, None).await.map(drop)?)
 }

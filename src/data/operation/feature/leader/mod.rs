@@ -1,5 +1,7 @@
 //! The leader's part of the engine.
 
+#[doc(hidden)]
+pub mod holds;
 pub mod jobs;
 mod leases;
 mod runner;

@@ -91,7 +91,9 @@ impl Engine {
                 self.acquire_urgently(store, operation.lease()).await?;
             }
             Task::Acquire => self.acquire(store, operation.lease()).await?,
-            Task::Release => self.release(store, &operation.lease().id).await?,
+            Task::Release => {
+                self.release(store, &operation.lease().id, operation.leaves_jobs_stopped()).await?;
+            }
             Task::Journal => {
                 // The commands of a dropped phase must not take effect after its undo.
                 store.0.await_commands().await;

@@ -97,12 +97,7 @@ pub(crate) fn check_verifiable(store: &Store, journal: &Journal) -> NodeApiResul
 pub(crate) async fn start(cx: &Updates, store: &Store, update: &Update) -> NodeApiResult<()> {
     let _starting = cx.starting.lock().await;
     check_idle(store)?;
-    let takes_snapshot = store.0.state().job(&update.journal.key()).is_some_and(|job| {
-        changed(job, &update.journal.run.changes).iter().any(|(it, _)| it.policy.takes_snapshot)
-    });
-    if takes_snapshot || update.is_undo {
-        store.require(Gate::DATA_OPERATIONS)?;
-    }
+    store.require(Gate::CHANGES)?;
     let stored = store.put(JOURNAL, update).await;
     cx.requested.notify_one();
     stored

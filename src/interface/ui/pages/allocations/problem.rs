@@ -73,6 +73,7 @@ pub(super) async fn notice(cx: &Context, alloc: &Allocation, group: Option<&Task
 fn stop_reason(description: &str) -> &str {
     match description {
         stead_model::container::JOB_STOPPED => "The job was stopped.",
+        stead_model::container::HELD => "It was stopped for a snapshot, a rollback or a restore.",
         "alloc not needed due to job update" => "The job was stopped, scaled down or changed.",
         "alloc is being updated due to job update" => "A new version of the job replaces it.",
         "alloc is being migrated" => "It was rescheduled on request, or its node is draining.",

@@ -13,6 +13,7 @@ fn mounting(mount: &Value, overlap: &str) -> TaskGroup {
     let mut group = rolling(group("app", 1, 100, 100), 1, 1);
     group.meta.insert(OVERLAP_META.into(), overlap.into());
     if mount.is_string() {
+        group.tasks[0].driver = "docker".into();
         group.tasks[0].config = json!({ "volumes": [mount] }).as_object().cloned();
     } else {
         group.volumes.insert("v".into(), serde_json::from_value(mount.clone()).expect("a volume"));
@@ -32,6 +33,7 @@ fn is_blocked(old: TaskGroup, mut new: TaskGroup) -> bool {
     let volume = serde_json::from_value(json!({ "Path": "/srv/data" })).expect("a host volume");
     harness.change_node(alloc.node_id.as_str(), |node| {
         node.host_volumes.insert("data".into(), volume);
+        node.drivers.insert("docker".into(), node.drivers["mock_driver"].clone());
     });
     new.tasks[0].env.insert("VERSION".into(), "2".into());
     harness.register(job("web", JobType::Service, vec![new]));

@@ -117,6 +117,7 @@ impl<'a> Run<'a> {
 
     /// Makes one attempt to start the change.
     async fn start(&mut self) -> NodeApiResult<()> {
+        Changes::await_servers(self.store).await;
         let attempts = self.current.attempts.saturating_add(1);
         (self.current.attempts, self.current.change) = (attempts, stead_sys::ids::uuid());
         self.save().await?;

@@ -2,6 +2,7 @@
 //! built from, and the RPCs of nodes.
 
 mod admission;
+mod awaited;
 mod blocks;
 mod claims;
 mod guards;
@@ -101,7 +102,7 @@ pub(crate) struct Feed {
     pub sleeping_jobs: BTreeMap<String, BTreeSet<String>>,
     /// Those of them that are stopped, or have a stopped service.
     pub stopped_sleepers: BTreeMap<String, BTreeSet<String>>,
-    /// The jobs that move to another node.
+    /// The jobs that move to another node, or that a change has stopped.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub moving_jobs: BTreeSet<JobKey>,
     /// Registrations that cannot be backends.

@@ -22,15 +22,11 @@ use stead_model::{
 use stead_routes::routes::{GatewaySource, Instance, Problem, Source};
 use stead_routes::settings::{has_ingress_tag, has_traefik_tag};
 use stead_routes::wake::Sleeper;
-use stead_server::lease::Lease;
 use stead_state::{JobClass, State};
 
 use super::blocks::Blocks;
 use super::{Feed, HostPort, JobPort, LanLink, Placement, Query};
 use crate::feature::protection;
-
-/// The kinds of the leases that last until their job runs again. Its requests wait meanwhile.
-const AWAITED_KINDS: [&str; 3] = ["move", "failover", "image update"];
 
 /// Returns whether tags define a route, or may once their variables are interpolated.
 pub(crate) fn may_route(tags: &[String], traefik: bool) -> bool {
@@ -69,10 +65,7 @@ pub(crate) fn scan(state: &State, query: &Query, node: Option<&NodeId>) -> Optio
     feed.ports = job_ports(state, &query.ports, node);
     feed.guards = query.guards.clone().unwrap_or_default();
     feed.nodes = node_addresses(state);
-    let moves = Lease::all(state)
-        .into_iter()
-        .filter(|it| AWAITED_KINDS.contains(&it.kind.as_str()) && !it.is_stuck);
-    feed.moving_jobs = moves.flat_map(|lease| lease.jobs).collect();
+    feed.moving_jobs = super::awaited::jobs(state);
     Some(feed)
 }
 

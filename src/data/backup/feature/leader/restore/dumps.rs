@@ -12,12 +12,13 @@ use std::sync::Arc;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, JobKey, Node, Task, TaskGroup};
-use stead_operation::feature::jobs::{Groups, edit};
+use stead_operation::feature::holds::{self, Held, Until};
+use stead_operation::feature::jobs::Groups;
 use stead_sys::error::{Error, ErrorKind};
 use stead_view::RestoreRequest;
 
 use super::contents::{self, Located};
-use super::jobs::{self, AffectedJob};
+use super::jobs;
 use crate::catalog::Catalog;
 use crate::feature::Backups;
 use crate::feature::leader::queue::Operation;
@@ -150,38 +151,28 @@ async fn emptied(
 }
 
 impl Load {
-    /// Loads the dumps into the emptied volumes. The job is stopped before and after.
+    /// Loads the dumps into the emptied volumes. The job is held before and after.
     pub(super) async fn run(
         &self,
         cx: &Backups,
         store: &Store,
         operation: &Operation,
     ) -> NodeApiResult<()> {
-        let (stopped, index) =
-            (AffectedJob::new(&store.0.state(), self.job.clone()), store.0.state().index());
+        let state = store.0.state();
         operation.phase("creating the database");
-        let mut counts = Vec::new();
         // An app would create its own tables in the empty database.
-        edit(store, &self.job, None, |job, _| {
-            job.stop = false;
-            counts.extend(job.task_groups.iter().map(|group| group.count));
-            for group in job.task_groups.iter_mut().filter(|it| !self.groups.contains(&it.name)) {
-                group.count = 0;
-            }
-        })
-        .await?;
+        let groups = state.job(&self.job).into_iter().flat_map(|job| &job.task_groups);
+        let others =
+            groups.map(|it| it.name.clone()).filter(|it| !self.groups.contains(it)).collect();
+        jobs::unstop(store, &self.job).await?;
+        holds::hold(store, &self.job, Held::Groups(others), Until::Resumed).await?;
         let databases = Groups { job: self.job.clone(), names: self.groups.clone() };
-        databases.await_healthy(cx, store, index, None).await?;
+        databases.await_healthy(cx, store, state.index(), None).await?;
         for (node, dump) in &self.dumps {
             operation.phase(format!("loading {}", dump.name));
             on_node(store, node, node::load_dump(cx, node, &operation.id, dump)).await?;
         }
-        jobs::stop(store, std::slice::from_ref(&stopped)).await?;
-        edit(store, &self.job, None, |job, _| {
-            for (group, count) in job.task_groups.iter_mut().zip(counts) {
-                group.count = count;
-            }
-        })
-        .await
+        holds::hold(store, &self.job, Held::Job, Until::Resumed).await?;
+        Groups::all(&self.job).await_exit(store).await
     }
 }

@@ -9,6 +9,7 @@ use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job::JobStatus;
 use stead_model::{Index, Job, JobKey, Node, NodeStatus, Timestamp, container, isolation, project};
+use stead_operation::feature::holds::{self, Held, Until};
 use stead_operation::feature::jobs::{Groups, edit};
 use stead_server::{DeregisterJob, RegisterJob};
 use stead_state::State;
@@ -129,10 +130,14 @@ pub(super) fn check_stop(store: &Store, jobs: &[AffectedJob]) -> NodeApiResult<(
     })
 }
 
-/// Stops the jobs, and waits until their tasks have exited.
+/// Holds the jobs, and waits until their tasks have exited. Stops those that will not run again.
 pub(super) async fn stop(store: &Store, jobs: &[AffectedJob]) -> NodeApiResult<()> {
-    for AffectedJob { key, .. } in jobs {
-        store.0.deregister_job(key, DeregisterJob::default()).await?;
+    for AffectedJob { key, will_run, .. } in jobs {
+        if *will_run {
+            holds::hold(store, key, Held::Job, Until::Resumed).await?;
+        } else {
+            store.0.deregister_job(key, DeregisterJob::default()).await?;
+        }
     }
     for AffectedJob { key, .. } in jobs {
         Groups::all(key).await_exit(store).await?;
@@ -140,17 +145,30 @@ pub(super) async fn stop(store: &Store, jobs: &[AffectedJob]) -> NodeApiResult<(
     Ok(())
 }
 
-/// Registers the definition from a backup, as a stopped job.
-pub(super) async fn define(store: &Store, definition: &Definition) -> NodeApiResult<()> {
+/// Registers the definition from a backup. It is one of the `jobs`, which [`stop`] has held or stopped.
+pub(super) async fn define(
+    store: &Store,
+    definition: &Definition,
+    jobs: &[AffectedJob],
+) -> NodeApiResult<()> {
     let Definition { mut job, submission } = definition.clone();
     // It names a version, whose number a job that was purged can reach again.
     job.meta.remove(container::CREATE_META);
     if let Some(current) = store.0.state().job(&job.key()) {
         isolation::carry_over(current, &mut job);
     }
-    let job = Job { stop: true, submit_time: Timestamp::NEVER, ..job };
+    let stop = !jobs.iter().any(|it| it.will_run && it.key == job.key());
+    let job = Job { stop, submit_time: Timestamp::NEVER, ..job };
     let request = RegisterJob { job, submission, ..RegisterJob::default() };
     Ok(store.0.register_job(request).await.map(drop)?)
+}
+
+/// Registers a job again if it is stopped.
+pub(super) async fn unstop(store: &Store, key: &JobKey) -> NodeApiResult<()> {
+    if store.0.state().job(key).is_some_and(|job| !job.stop) {
+        return Ok(());
+    }
+    edit(store, key, None, |job, _| job.stop = false).await
 }
 
 /// Starts the jobs, and waits until they are healthy. Only failures after `index` count.
@@ -162,7 +180,8 @@ pub(super) async fn start(
 ) -> NodeApiResult<()> {
     let keys: Vec<&JobKey> = jobs.iter().filter(|job| job.will_run).map(|job| &job.key).collect();
     for key in &keys {
-        edit(store, key, None, |job, _| job.stop = false).await?;
+        unstop(store, key).await?;
+        holds::resume(store, key).await?;
     }
     let observe = |groups: Groups| async move {
         groups.await_healthy(cx, store, index, None).await.map_err(|error| {
@@ -177,13 +196,15 @@ pub(super) async fn start(
     futures::future::try_join_all(observations).await.map(drop)
 }
 
-/// Returns the jobs to their definitions and states before the restore.
+/// Returns the jobs to their definitions and states before the restore. The release of the lease starts
+/// those that are held.
 pub(super) async fn revert(store: &Store, jobs: &[AffectedJob]) -> NodeApiResult<()> {
     for AffectedJob { key, version, was_running, .. } in jobs {
         if version.is_none() {
             let purge = DeregisterJob { purge: true, ..DeregisterJob::default() };
             store.0.deregister_job(key, purge).await?;
-        } else if store.0.state().job(key).is_some_and(|job| job.stop) {
+        } else if store.0.state().job(key).is_some_and(|it| it.stop || Some(it.version) != *version)
+        {
             edit(store, key, *version, |job, _| {
                 job.stop = !was_running || project::is_one_off(job);
             })

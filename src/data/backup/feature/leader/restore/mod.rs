@@ -44,7 +44,7 @@ pub(crate) async fn execute(
     progress: &Operation,
 ) -> NodeApiResult<String> {
     if !matches!(source, Source::Backup { plan, .. } if plan.beside) {
-        store.require(Gate::DATA_OPERATIONS)?;
+        store.require(Gate::CHANGES)?;
     }
     let journal = Journal {
         id: progress.id.clone(),

@@ -171,7 +171,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Writes the variables and claims with which the job can start. It must be stopped.
+    /// Writes the variables and claims with which the job can start. It must be held or stopped.
     pub(super) async fn prepare_job(&self, store: &Store) -> NodeApiResult<()> {
         let Some(Definition { job, .. }) = &self.definition else { return Ok(()) };
         for Part { node, sources, .. } in &self.parts {

@@ -108,7 +108,7 @@ fn writers(store: &Store, job: &Job, entries: &[TrashEntry]) -> NodeApiResult<Ve
     Ok(point.images.iter().filter(fits).cloned().collect())
 }
 
-/// Gives the stopped jobs the images that [`stage`] has selected.
+/// Gives the held jobs the images that [`stage`] has selected.
 pub(super) async fn set_images(store: &Store, id: &str) -> NodeApiResult<()> {
     for Staged { key, images, .. } in store.list::<Staged>(&prefix(id))?.into_values() {
         if !images.is_empty() {

@@ -74,6 +74,10 @@ impl stead_operation::feature::Operation for Run<'_> {
         self.journal.step
     }
 
+    fn leaves_jobs_stopped(&self) -> bool {
+        self.journal.step == RestorePhase::Abandon
+    }
+
     async fn perform(&mut self, store: &Store) -> NodeApiResult<Option<RestorePhase>> {
         use RestorePhase as P;
         self.progress.phase(match (self.journal.step, self.source) {
@@ -87,7 +91,7 @@ impl stead_operation::feature::Operation for Run<'_> {
             P::Commit => (self.conclude(store).await, P::Restored),
             P::Discard => (self.conclude(store).await, P::Undone),
             P::Stop => (jobs::stop(store, &self.journal.jobs).await, P::Undo),
-            P::Undo => (self.conclude(store).await, P::Restart),
+            P::Undo => (self.undo(store).await, P::Restart),
             P::Restart => (self.restart(store).await, P::Undone),
             P::Abandon => (self.conclude(store).await, P::Abandoned),
             P::Restored | P::Undone | P::Abandoned => return Ok(None),
@@ -169,7 +173,7 @@ impl<'a> Run<'a> {
             }
             if let Some(definition) = &plan.definition {
                 let key = definition.job.key();
-                jobs::define(store, definition).await?;
+                jobs::define(store, definition, &self.journal.jobs).await?;
                 prepare::stage_record(store, &key, plan.record.as_ref()).await?;
             }
         }
@@ -187,6 +191,12 @@ impl<'a> Run<'a> {
             prepare::commit_record(self.cx, store, key).await?;
         }
         points::add_versions(self.cx, store, &self.journal).await
+    }
+
+    async fn undo(&mut self, store: &Store) -> NodeApiResult<()> {
+        // The restore of a state snapshot drops the holds.
+        jobs::stop(store, &self.journal.jobs).await?;
+        self.conclude(store).await
     }
 
     async fn restart(&self, store: &Store) -> NodeApiResult<()> {

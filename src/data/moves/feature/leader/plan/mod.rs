@@ -13,6 +13,8 @@ use std::sync::Arc;
 
 use stead_http::node_api::NodeApiResult;
 use stead_model::Node;
+use stead_model::host_volume::HostVolume;
+use stead_server::ServerError;
 use stead_state::State;
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::sort::Order as _;
@@ -68,6 +70,8 @@ pub(crate) async fn plan(
     request: &MoveRequest,
 ) -> NodeApiResult<Option<Journal>> {
     let state = store.0.state();
+    state.check_records::<HostVolume>("").map_err(ServerError::from)?;
+    super::claims::check(&state)?;
     let is_drain = request.job.is_empty() && request.volume.is_empty();
     let required = if is_drain { &request.from } else { &request.to };
     if required.is_empty() || (!request.job.is_empty() && !request.volume.is_empty()) {

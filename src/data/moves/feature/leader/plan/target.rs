@@ -261,6 +261,10 @@ fn journal(
             ));
         }
     }
+    journal
+        .view
+        .warnings
+        .extend(crate::feature::leader::users::unknown_files(state, &journal.instances));
     if source.scheduling_eligibility != Eligibility::Eligible
         && !jobs::on_source(state, &journal).is_empty()
     {

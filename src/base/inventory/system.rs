@@ -4,7 +4,27 @@
 
 use std::path::Path;
 
-use crate::manifest::SYSTEM_PATH;
+/// Directories that belong to the operating system, with everything below them.
+const SYSTEM_TREES: &[&str] = &[
+    "/bin",
+    "/boot",
+    "/dev",
+    "/etc/localtime",
+    "/etc/timezone",
+    "/lib",
+    "/lib64",
+    "/proc",
+    "/run",
+    "/sbin",
+    "/sys",
+    "/usr/bin",
+    "/usr/lib",
+    "/usr/sbin",
+    "/var/lib/docker",
+    "/var/run",
+];
+/// Directories that belong to the operating system, but whose subdirectories may hold a job's data.
+const SYSTEM_DIRS: &[&str] = &["/", "/etc", "/tmp", "/usr", "/var", "/var/lib", "/var/log"];
 
 /// Directories that hold both, each with the names of the system's entries. A `*` matches any ending.
 const SHARED_DIRS: &[(&str, &str)] = &[
@@ -36,9 +56,15 @@ const LIBRARIES: &str = "aarch64-* arm-* debug dri firmware jvm locale modules n
 /// System directories in which other programs keep their users' data.
 const FOREIGN_DATA_TREES: &[&str] = &["/run/media", "/run/mount", "/var/lib/docker/volumes"];
 
+/// Returns whether `path` belongs to the operating system.
+pub fn is_system(path: &Path) -> bool {
+    SYSTEM_TREES.iter().any(|tree| path.starts_with(tree))
+        || SYSTEM_DIRS.iter().any(|dir| path == Path::new(dir))
+}
+
 /// Returns whether `path` is one of the system's own, such as `/etc/passwd`. A restore must not
 /// replace it for a task that only reads it.
-pub(crate) fn contains(path: &Path) -> bool {
+pub fn is_host_file(path: &Path) -> bool {
     let found =
         SHARED_DIRS.iter().find_map(|(dir, names)| Some((path.strip_prefix(dir).ok()?, names)));
     let Some((rest, names)) = found else { return false };
@@ -52,14 +78,10 @@ pub(crate) fn contains(path: &Path) -> bool {
         || first.split('.').any(|it| it == "so")
 }
 
-/// Returns the reason for leaving out a path in a system directory.
-pub(crate) fn reason(path: &Path, is_written: bool) -> &'static str {
+/// Returns whether `path` may have an app's data, also if it is below a directory of the system.
+pub fn holds_data(path: &Path, is_written: bool) -> bool {
     let is_below = |tree: &&str| path.parent().is_some_and(|parent| parent.starts_with(tree));
-    if FOREIGN_DATA_TREES.iter().any(is_below)
-        || (is_written && ["/lib", "/usr/lib"].iter().any(is_below) && !contains(path))
-    {
-        "it is in a directory of the operating system; hint: move it to a directory such as /srv"
-    } else {
-        SYSTEM_PATH
-    }
+    !is_system(path)
+        || FOREIGN_DATA_TREES.iter().any(is_below)
+        || (is_written && ["/lib", "/usr/lib"].iter().any(is_below) && !is_host_file(path))
 }
