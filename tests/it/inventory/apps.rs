@@ -78,7 +78,8 @@ pub(super) struct App {
 impl App {
     /// Even seeds give Compose files.
     pub(super) fn generate(seed: u64) -> Self {
-        let (rng, name, is_project) = (&mut Rng::new(seed), format!("app{seed}"), seed % 2 == 0);
+        let (rng, name, is_project) =
+            (&mut Rng::new(seed), format!("app{seed}"), seed.is_multiple_of(2));
         let mut kinds = KINDS.to_vec();
         kinds.retain(|it| match it {
             Kind::Anonymous => is_project,
@@ -87,8 +88,8 @@ impl App {
         });
         let mut stores: Vec<Store> = Vec::new();
         for number in 0..6 {
-            let kind = kinds.remove(rng.below(kinds.len() as u64) as usize);
-            let (task, mut label) = (TASKS[rng.below(2) as usize], format!("s{number}x"));
+            let kind = kinds.remove(usize::try_from(rng.below(kinds.len() as u64)).unwrap());
+            let (task, mut label) = (rng.one_of(&TASKS), format!("s{number}x"));
             let bind = stores.iter().find(|it| matches!(it.kind, Kind::Bind | Kind::Misnamed));
             let earlier = stores.iter().find(|it| matches!(it.kind, Kind::Bind | Kind::Named));
             let ending = if kind == Kind::Misnamed { ".conf" } else { "" };
@@ -112,7 +113,7 @@ impl App {
             };
             stores.push(Store { kind, task, label, source, target });
         }
-        Self { name, is_project, stores, backup: ["true", "live"][rng.below(2) as usize] }
+        Self { name, is_project, stores, backup: rng.one_of(&["true", "live"]) }
     }
 
     /// Returns the commands that create the sources which no task creates.
@@ -167,9 +168,9 @@ impl App {
             let (mut blocks, mut mounts, mut entries) = (String::new(), String::new(), Vec::new());
             for Store { kind, source, target, .. } in self.of_task(task) {
                 if *kind == Kind::Block {
-                    blocks += &format!("volume \"v\" {{\ntype = \"host\"\nsource = {source:?}\n}}");
-                    mounts +=
-                        &format!("volume_mount {{\nvolume = \"v\"\ndestination = {target:?}\n}}");
+                    blocks = format!("volume \"v\" {{\ntype = \"host\"\nsource = {source:?}\n}}");
+                    mounts =
+                        format!("volume_mount {{\nvolume = \"v\"\ndestination = {target:?}\n}}");
                 } else {
                     entries.push(format!("{source}:{target}"));
                 }
