@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The list covers job files and projects in any state. Callers only filter it. The survey is in the
-//! crate `backup`: it adds the mounts of running tasks, and what each path is and contains.
+//! crate `backup`: it adds the mounts of running tasks, and the type and size of each path.
 //!
 //! Pure: no I/O, clock or randomness.
 
