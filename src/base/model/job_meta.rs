@@ -226,7 +226,7 @@ keys! {
         update_snapshot(job, group, task) -> bool = update::parse_snapshot;
     /// The image in the job file, which an update, a restore or a move has replaced.
     FROM_META = "stead_auto_update_from", written_image(task);
-    /// The count to restore, while an update has stopped the group.
+    /// The count of a group that an update of version 0.4.0 or earlier has stopped.
     PAUSED_META = "stead_auto_update_paused", paused_count(group);
     /// The tasks that leave the images that a restore has set, separated by commas. The key belongs
     /// to one submission, and is not stored.

@@ -6,6 +6,14 @@ use stead_model::trash::{RETENTION_DAYS, TrashEntry, names};
 
 const SHORT_ID_BYTES: usize = 8;
 const NOTICE_START: &str = "The previous data of";
+/// The end of the cause of an entry without data, which removes its path when it is put back.
+pub(crate) const WAS_MISSING: &str = ", was missing";
+
+/// Returns whether an entry records only that a restore has created its path.
+#[doc(hidden)]
+pub fn was_missing(entry: &TrashEntry) -> bool {
+    entry.cause.ends_with(WAS_MISSING)
+}
 
 /// Returns whether `id` is that of the entry or of its operation, which is stored as `1a2b3c4d` or
 /// as a kind and a UUID.
@@ -20,6 +28,7 @@ pub fn has_id(entry: &TrashEntry, id: &str) -> bool {
 pub fn notice(entries: &[TrashEntry]) -> String {
     let id = match entries {
         [] => return String::new(),
+        all if all.iter().all(was_missing) => return String::new(),
         [only] => only.id.as_str(),
         [first, rest @ ..] if rest.iter().all(|it| it.node_id == first.node_id) => {
             first.operation.as_str()

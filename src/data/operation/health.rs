@@ -101,6 +101,16 @@ impl View<'_> {
     }
 }
 
+/// Whether a container should work, and does not.
+#[doc(hidden)]
+pub fn is_broken(it: &container::Container) -> bool {
+    !it.is_leaving
+        && it.hold.is_none()
+        && (it.failed
+            || it.state == container::State::Restarting
+            || it.health == Some(container::Health::Unhealthy))
+}
+
 fn is_running(alloc: &Allocation) -> bool {
     let is_poststop = |name: &str| {
         let task = alloc.group().and_then(|group| group.task(name));

@@ -1,10 +1,12 @@
 //! The copies of a change's data. They are staged beside the volumes during the change, and are in
 //! the trash afterwards.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use stead_backup::feature::node::{self as volumes, change as remote};
+use stead_backup::trashed;
 use stead_feature::{Store, fail};
 use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::{Job, Nanos, Node, NodeStatus};
@@ -55,70 +57,103 @@ pub(crate) async fn locate(
     scope: &mut Scope,
 ) -> NodeApiResult<Vec<StoreLine>> {
     let mut volumes = crate::data::written(cx, store, job, &scope.nodes).await?;
-    let (mut lines, mut returned) = (Vec::new(), Vec::new());
     let (mut trash, mut staged) = (Vec::new(), Vec::new());
     for id in &scope.nodes {
         trash.extend(volumes::trash(&cx.backups, &node(store, id)?).await?);
         staged.extend(volumes::pending(&cx.backups, &node(store, id)?).await?);
     }
     data.is_undo = true;
+    data.is_of_restore = !points.is_empty() && points.iter().all(|it| it.is_restore);
+    let mut lines = Vec::new();
     for (index, point) in points.iter().enumerate() {
         let is_staged = points.len() == 1 && staged.contains(&point.operation);
         if is_staged {
             data.copy.clone_from(&point.operation);
         }
-        if !point.shared.is_empty() && data.shared.is_empty() {
-            // The result names the entries of that copy.
-            data.shared_copy =
-                point.operation.replacen(COPY_PREFIX, &format!("{COPY_PREFIX}shared-"), 1);
-            data.shared.extend(scope.nodes.iter().map(|id| (id.clone(), Vec::new())));
-        }
-        data.shared_names.extend(point.shared.clone());
-        for name in point.volumes.values().flatten() {
-            // A store goes back to the instant of the others, or not at all.
-            let is_omitted =
-                |it: &Point| it.left_out.contains_key(name) || it.shared.contains(name);
-            if index > 0
-                && (data.locked.iter().any(|it| it.name == *name)
-                    || points[..index].iter().any(is_omitted))
-            {
-                continue;
-            }
+        add_shared(point, scope, data);
+        let returned = data.own.clone();
+        for name in point.volumes.values().flatten().filter(|it| is_source(points, index, it)) {
             let entry = entry_of(&trash, point, name).cloned();
-            let is_deleted = |it: &TrashEntry| {
-                node(store, &it.node_id.clone().into()).is_ok_and(|node| {
-                    !it.volume_key.is_empty() && !node.host_volumes.contains_key(&it.volume_key)
-                })
-            };
             let volume = match (position(&volumes, name, entry.as_ref()), &entry) {
-                (Some(at), _) => volumes.swap_remove(at),
+                (Some(at), _) => &volumes[at],
                 // A restore also replaces files that the job only reads.
-                (None, Some(entry)) if is_deleted(entry) || (index == 0 && !entry.is_snapshot) => {
-                    Volume::of_entry(entry, job)
+                (None, Some(it)) if is_deleted(store, it) || (!it.is_snapshot && index == 0) => {
+                    &Volume::of_entry(it, job)
                 }
                 // Only a later version writes it.
                 (None, _) if index > 0 || entry.is_some() => continue,
                 (None, _) => return Err(unavailable(name)),
             };
+            let path = &volume.store.item.host_path;
+            let part = entry.as_ref().filter(|it| it.host_path != *path).map(|it| it.name.clone());
+            if part.is_none() && returned.get(&volume.node).is_some_and(|it| it.contains(path)) {
+                continue;
+            }
             if volume.other_user().is_some() || (entry.is_none() && !is_staged) {
                 return Err(unavailable(name));
             }
+            let effect = if entry.as_ref().is_some_and(trashed::was_missing) {
+                Effect::Removed
+            } else {
+                Effect::Returns(point.time / 1_000_000_000)
+            };
             if let Some(entry) = entry {
                 trash.retain(|it| it.id != entry.id);
                 data.entries.entry(volume.node.clone()).or_default().push(entry.id);
             }
-            data.add_own(scope, &volume);
-            lines.push(StoreLine::new(volume.name(), Effect::Returns(point.time / 1_000_000_000)));
-            returned.push(volume.store.item.host_path);
+            data.add_own(scope, volume);
+            let name = part.unwrap_or_else(|| volume.name().to_owned());
+            lines.push(StoreLine::new(&name, effect));
+            data.returned.insert(name);
         }
     }
     let wanted = points.iter().flat_map(|it| it.volumes.values().flatten()).next();
     if let Some(name) = wanted.filter(|_| data.own.is_empty() && !volumes.is_empty()) {
         return Err(unavailable(name));
     }
-    volumes.retain(|it| !it.store.within.iter().any(|outer| returned.contains(outer)));
+    volumes.retain(|it| {
+        let mut around = it.store.within.iter().chain([&it.store.item.host_path]);
+        !around.any(|path| data.own.get(&it.node).is_some_and(|own| own.contains(path)))
+    });
     lines.extend(staying(points, job, &volumes, data));
     Ok(lines)
+}
+
+fn add_shared(point: &Point, scope: &Scope, data: &mut Data) {
+    if !point.shared.is_empty() && data.shared.is_empty() {
+        // The result names the entries of that copy.
+        data.shared_copy =
+            point.operation.replacen(COPY_PREFIX, &format!("{COPY_PREFIX}shared-"), 1);
+        data.shared.extend(scope.nodes.iter().map(|id| (id.clone(), Vec::new())));
+    }
+    data.shared_names.extend(point.shared.clone());
+}
+
+/// Whether the volume of an entry is no longer on its node.
+fn is_deleted(store: &Store, entry: &TrashEntry) -> bool {
+    node(store, &entry.node_id.clone().into()).is_ok_and(|node| {
+        !entry.volume_key.is_empty() && !node.host_volumes.contains_key(&entry.volume_key)
+    })
+}
+
+/// Whether an undo takes the data `name` from the point at `index`. A store goes back to the instant
+/// of the others, or not at all. A file that a restore has replaced gives way to a later copy of its
+/// whole directory.
+fn is_source(points: &[Point], index: usize, name: &str) -> bool {
+    let has_parent = |point: &Point| {
+        let mut names = point.volumes.values().flatten();
+        names.any(|it| it != name && Path::new(name).starts_with(it))
+    };
+    let gives_way = |at: usize| {
+        points[at].is_restore && !has_parent(&points[at]) && points[at + 1..].iter().any(has_parent)
+    };
+    let decides = |(at, it): (usize, &Point)| {
+        it.left_out.get(name).is_some_and(|it| *it != Omission::NotRestored)
+            || it.shared.contains(name)
+            || (it.volumes.values().flatten().any(|it| it == name) && !gives_way(at))
+            || (points[index].is_restore && has_parent(it))
+    };
+    !gives_way(index) && !points[..index].iter().enumerate().any(decides)
 }
 
 /// Returns the index of the innermost volume that has the data with this name and `entry`.
@@ -126,7 +161,7 @@ fn position(volumes: &[Volume], name: &str, entry: Option<&TrashEntry>) -> Optio
     let is_it = |it: &Volume| match entry {
         Some(entry) => {
             it.node.as_str() == entry.node_id
-                && std::path::Path::new(&entry.host_path).starts_with(&it.store.item.host_path)
+                && Path::new(&entry.host_path).starts_with(&it.store.item.host_path)
         }
         None => it.name() == name || it.store.item.host_path == name,
     };
@@ -139,12 +174,14 @@ fn position(volumes: &[Volume], name: &str, entry: Option<&TrashEntry>) -> Optio
 fn staying(points: &[Point], job: &Job, volumes: &[Volume], data: &mut Data) -> Vec<StoreLine> {
     let mut lines = Vec::new();
     let unknown = snapshot::unknown(job).map(|name| (name, Omission::Unknown));
-    let others = volumes.iter().map(|it| (it.name().to_owned(), Omission::NoSnapshot));
+    let cause = if data.is_of_restore { Omission::NotRestored } else { Omission::NoSnapshot };
+    let others = volumes.iter().map(|it| (it.name().to_owned(), cause));
     for (name, default) in others.chain(unknown) {
         let cause = if data.shared_names.contains(&name) {
             Omission::Shared
         } else {
-            let noted = points.iter().find_map(|it| it.left_out.get(&name).copied());
+            let mut noted = points.iter().filter_map(|it| it.left_out.get(&name).copied());
+            let noted = noted.find(|it| *it != Omission::NotRestored);
             *data.left_out.entry(name.clone()).or_insert_with(|| noted.unwrap_or(default))
         };
         lines.push(StoreLine::new(&name, Effect::Stays(cause)));

@@ -35,7 +35,8 @@ impl Data {
     /// Adds a volume that goes back with the job in `scope`.
     pub(crate) fn add_own(&mut self, scope: &mut Scope, volume: &Volume) {
         let Item { namespace, name, host_path, .. } = volume.store.item.clone();
-        self.own.entry(volume.node.clone()).or_default().push(host_path.clone());
+        let paths = self.own.entry(volume.node.clone()).or_default();
+        paths.extend((!paths.contains(&host_path)).then(|| host_path.clone()));
         self.locked.insert(LeasedVolume { namespace, name });
         scope.paths.insert(host_path);
         scope.halted.extend(volume.users().map(str::to_owned));

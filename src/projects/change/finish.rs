@@ -64,6 +64,7 @@ pub(crate) async fn record(
             time,
             left_out: data.left_out.clone(),
             shared: if data.is_undo { [].into() } else { data.shared_names.clone() },
+            is_restore: data.is_of_restore,
             is_staged: status == Status::Abandoned,
             // The retry of a rollback replaces the data of the failed version.
             has_failed: data.is_undo && data.entries.is_empty() && !data.own.is_empty(),

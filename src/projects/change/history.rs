@@ -18,6 +18,7 @@ use stead_sys::sort::Order as _;
 use stead_view::{TrashEntry, short_image};
 
 use crate::code::NODE_TIMEOUT;
+use crate::journal::COPY_PREFIX;
 use crate::{Changes, copies, data, journal, node};
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
@@ -54,6 +55,11 @@ impl History {
         let mut points = points::of(store, key)?;
         let created = job.as_ref().filter(|_| !is_project).map_or(0, |job| job.create_index);
         points.retain(|it| it.create_index == created && !it.has_failed);
+        for point in &mut points {
+            // Version 0.4.0 does not set it.
+            point.is_restore |=
+                !point.operation.is_empty() && !point.operation.starts_with(COPY_PREFIX);
+        }
         let mut nodes = job.map(|job| data::nodes(store, &job)).unwrap_or_default();
         if nodes.is_empty() {
             nodes

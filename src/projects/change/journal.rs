@@ -101,6 +101,10 @@ pub struct Data {
     pub entries: Paths,
     /// Whether `own` is replaced, and not copied.
     pub is_undo: bool,
+    /// The volumes, or the paths within them, that an undo replaces.
+    pub returned: BTreeSet<String>,
+    /// Whether an undo reverses only restores.
+    pub is_of_restore: bool,
 }
 
 /// The reason for which a rollback returns only the code.

@@ -25,7 +25,7 @@ fn named(names: impl IntoIterator<Item = String>) -> String {
 
 /// Describes the parts that a rollback or an undo has restored and omitted.
 pub(crate) fn describe_return(journal: &Journal) -> String {
-    let Data { locked, shared_names, left_out, omitted, .. } = &journal.data;
+    let Data { locked, returned, shared_names, left_out, omitted, .. } = &journal.data;
     if let Some(stay) = journal.stay {
         let cause = match stay {
             Stay::Clients => "a working service may have accepted writes since the snapshot",
@@ -37,7 +37,14 @@ pub(crate) fn describe_return(journal: &Journal) -> String {
     if journal.has_kept_data {
         return RESTORED.to_owned();
     }
-    let own = named(locked.iter().map(|it| it.name.clone()));
+    let own = if returned.is_empty() {
+        named(locked.iter().map(|it| it.name.clone()))
+    } else {
+        named(returned.clone())
+    };
+    if journal.data.is_of_restore && shared_names.is_empty() && !own.is_empty() {
+        return format!("{RESTORED} with the data of {own}; other data stays as it is");
+    }
     let mut parts = vec![match (
         journal.data.own.is_empty(),
         shared_names.is_empty() && left_out.is_empty() && omitted.is_empty(),

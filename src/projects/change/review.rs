@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use stead_backup::feature::node::change::{self as remote, MAX_STRAY_FILES};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
-use stead_model::container::{self, CREATE_META, Container, Health, State};
+use stead_model::container::{self, CREATE_META, Container, State};
 use stead_model::fault::STEADY_TIME;
 use stead_model::update_policy::Policy;
 use stead_model::{Job, JobKey, Nanos, image_pin, job_meta, project};
 use stead_operation::feature::jobs::Groups;
+use stead_operation::health::is_broken;
 use stead_plan::api::{Offer, Plan, Progress};
 use stead_plan::clients::{self, Entrance};
 use stead_plan::compare::{self, Facts};
@@ -90,10 +91,11 @@ pub(crate) async fn review(
     }
     let Review { mut found, has_opted_out, .. } = review;
     let Reviewed { plan, journal, .. } = &mut found;
-    let Data { own, locked, shared_names, is_undo, omitted, .. } = &journal.data;
+    let Data { own, locked, returned, shared_names, is_undo, omitted, .. } = &journal.data;
     // Otherwise a rollback would start the old code on the database of the new one.
     let has_way_back = !has_opted_out && omitted.is_empty() && store.require(Gate::CHANGES).is_ok();
-    plan.data.extend(locked.iter().map(|it| it.name.clone()));
+    plan.data.extend(locked.iter().filter(|_| !is_undo).map(|it| it.name.clone()));
+    plan.data.extend(returned.clone());
     plan.data.extend(shared_names.iter().filter(|_| !is_undo).cloned());
     let stay = if omitted.is_empty() { journal.stay } else { Some(Stay::Incomplete) };
     journal.stay = stay.filter(|_| !own.is_empty() && !is_undo);
@@ -182,12 +184,6 @@ fn works(store: &Store, job: &Job, new_code: &BTreeSet<String>, broken: &BTreeSe
         && !job.stop
         && all.iter().any(|it| matches!(it.state, State::Running | State::Sleeping))
         && !all.iter().any(|it| is_broken(it) && !broken.contains(&it.group))
-}
-
-fn is_broken(it: &Container) -> bool {
-    !it.is_leaving
-        && it.hold.is_none()
-        && (it.failed || it.state == State::Restarting || it.health == Some(Health::Unhealthy))
 }
 
 impl Review<'_> {

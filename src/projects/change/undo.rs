@@ -3,7 +3,7 @@
 use serde_json::json;
 use stead_compose::record::{Edit, Effect, Subject};
 use stead_feature::fail;
-use stead_http::node_api::NodeApiResult;
+use stead_http::node_api::{NodeApiError, NodeApiResult};
 use stead_model::Job;
 use stead_model::project::GIT_DATA_SUFFIX;
 use stead_plan::api::{Event, Undo};
@@ -11,6 +11,7 @@ use stead_plan::point::{Image, Point};
 use stead_project::Record;
 use stead_project::draft::{self, Draft, Rejection, Session};
 use stead_sys::error::{Error, ErrorKind};
+use stead_sys::escape::ShellWord;
 use stead_sys::text::excerpt;
 
 use crate::history::{self, History};
@@ -36,6 +37,15 @@ pub(crate) async fn draft(
     points.retain(|it| !undo.keeps_data && (!it.volumes.is_empty() || !it.shared.is_empty()));
     target.data_time.take_if(|_| undo.keeps_data);
     if target.data_time.is_none() && points.iter().any(|it| !it.volumes.is_empty()) {
+        // A backup would replace more than the restore did, and with older data.
+        if points.iter().all(|it| it.is_restore) {
+            let hint = format!(
+                "`stead history {}` lists the backups, and -to selects one",
+                ShellWord(&session.key.id)
+            );
+            let text = "the trash does not have the data that the restore has replaced";
+            return Err(NodeApiError::from(Error::conflict(text).hint(hint)).into());
+        }
         return Ok((backup_of(session, &target, &points).await?, None));
     }
     if !session.is_management && points.iter().any(|it| !it.operation.starts_with(COPY_PREFIX)) {

@@ -111,6 +111,8 @@ pub struct Point {
     /// The new code that `compose run` has started on this data. It is set until a change installs
     /// new code.
     pub ahead: Option<Image>,
+    /// Whether it has only the data that a restore, or the undo of one, has replaced.
+    pub is_restore: bool,
     /// Whether it is still beside the volumes. `volumes` then has their host paths.
     pub is_staged: bool,
     /// Whether a rollback has replaced it. It belongs to a version that does not work.

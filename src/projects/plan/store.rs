@@ -23,6 +23,8 @@ pub enum Omission {
     NotLocal,
     /// The files of a task without file system isolation.
     Unknown,
+    /// The undo reverses a restore of other data.
+    NotRestored,
     /// For any other cause.
     #[serde(other)]
     NoSnapshot,
@@ -37,6 +39,7 @@ impl fmt::Display for Omission {
             Self::Excluded => "the app excludes it",
             Self::NotLocal => "it is not a local volume",
             Self::Unknown => "its paths are unknown",
+            Self::NotRestored => "the restore did not change it",
             Self::NoSnapshot => "it has no snapshot",
         })
     }
@@ -54,6 +57,8 @@ pub enum Effect {
     LeftOut(Omission),
     /// An undo returns it to this time, in Unix seconds.
     Returns(i64),
+    /// An undo removes it, because a restore has created it.
+    Removed,
     /// An undo leaves it as it is.
     Stays(Omission),
 }
@@ -94,6 +99,9 @@ impl StoreLine {
             }
             Effect::LeftOut(cause) => format!("no snapshot{size}, because {cause}"),
             Effect::Returns(time) => format!("returns to {}", utc(time)),
+            Effect::Removed => {
+                "goes to the trash, because it was missing before the restore".into()
+            }
             Effect::Stays(cause) => format!("stays as it is, because {cause}"),
         }
     }

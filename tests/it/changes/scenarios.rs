@@ -17,6 +17,11 @@ fn an_undo_to_a_backup_can_be_undone() {
 }
 
 #[test]
+fn the_undo_of_a_restore_reverses_only_that_restore() {
+    run("undo-restore", "");
+}
+
+#[test]
 fn a_commit_that_renames_a_volume_is_held() {
     run("renamed-volume", "");
 }

@@ -40,9 +40,19 @@ pub(crate) struct Patch {
     pub compared: Option<i64>,
     /// Whether the first comparison reads every file, and so finds those that a disk has corrupted.
     pub verifies: bool,
+    /// Whether it has no snapshot, and one entry. It leaves the rest of its directory as it is.
+    #[serde(default)]
+    pub is_single: bool,
 }
 
 impl Patch {
+    /// Returns the patch for the parent of `path` that exchanges only that entry.
+    pub(crate) fn single(path: &Path) -> Self {
+        let entries = path.file_name().into_iter().map(OsString::from).collect();
+        let changes = Changes { entries, dirs: BTreeSet::new() };
+        Self { changes, is_single: true, ..Self::default() }
+    }
+
     pub(crate) fn read(file: &Path) -> io::Result<Self> {
         Ok(stead_sys::json::from_slice(&fs::read(file)?)?)
     }

@@ -174,7 +174,8 @@ fn narrow(mut volume: Entry, piece: &Piece) -> io::Result<Entry> {
     }
     let keep = relative_to(&piece.path, volume.keep.iter().map(PathBuf::from));
     volume.aliases.push(volume.path);
-    Ok(Entry { path, keep, aliases: volume.aliases, is_file: piece.is_file, ..Entry::default() })
+    let (aliases, is_file) = (volume.aliases, piece.is_file);
+    Ok(Entry { path, keep, aliases, is_file, is_piece: true, ..Entry::default() })
 }
 
 /// Returns the offsets of the paths that are below `base`.

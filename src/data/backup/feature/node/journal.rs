@@ -61,6 +61,8 @@ pub(super) struct Entry {
     /// Relative paths that stay as they are.
     pub keep: Vec<String>,
     pub is_file: bool,
+    /// Whether the path is a file or directory within a volume.
+    pub is_piece: bool,
     /// The dynamic volume to create if the path is missing.
     pub definition: Option<HostVolume>,
     /// Whether the path was missing.
@@ -210,7 +212,9 @@ impl Operation {
         // Several agents may share a file system.
         entry.work_dir = parent.join(format!("{}.{:016x}", self.id, stead_sys::ids::random_u64()));
         entry.aliases.extend(survey.aliases(&entry.path));
-        entry.subject = super::trash::describe(survey, &entry);
+        if entry.subject.entry.name.is_empty() {
+            entry.subject = super::trash::describe(survey, &entry);
+        }
         self.entries.push(entry.clone());
         self.save(local)?;
         let action = format!("create {}", entry.work_dir.display());

@@ -14,6 +14,7 @@ use super::journal::{self, Entry, Operation, Phase};
 use super::{Local, failed, patch};
 use crate::local::patch::Patch;
 use crate::local::{paths, vacate};
+use crate::trashed;
 
 /// Moves the [`Entry::leftover`]s to the trash.
 pub(super) async fn put(local: &Local<'_>, operation: Operation) -> NodeApiResult<()> {
@@ -46,13 +47,29 @@ fn put_entry(trash: &Trash, operation: &Operation, entry: &Entry) -> io::Result<
             fs::File::open(data.with_file_name(""))?.sync_all()
         });
     }
-    if entry.patch.is_none() || !leftover.exists() {
+    let keeps_empty = entry.is_piece && operation.phase == Phase::Committed;
+    if !leftover.exists() || (entry.patch.is_none() && !keeps_empty) {
         return trash.put(&record, leftover, near);
     }
-    record.entry.cause.push_str(", changed files");
-    let patch = Patch { compared: None, verifies: false, ..Patch::read(&patch::file(entry))? };
+    let patch = if entry.patch.is_some() {
+        Some(Patch { compared: None, verifies: false, ..Patch::read(&patch::file(entry))? })
+    } else if entry.is_new && disk::is_empty(leftover)? {
+        // An undo must remove the piece, and not bring back its empty placeholder.
+        paths::remove(leftover)?;
+        paths::create_empty(leftover, false)?;
+        record.entry.is_file = false;
+        Some(Patch::single(&entry.path))
+    } else {
+        None
+    };
+    record.entry.cause.push_str(match &patch {
+        Some(it) if !it.is_single => ", changed files",
+        Some(_) if disk::is_empty(leftover)? => trashed::WAS_MISSING,
+        _ => "",
+    });
+    disk::check_no_mounts(leftover)?;
     trash.put_with(&record, Some(near), |data| {
-        patch.write(&Record::attachment(data))?;
+        patch.iter().try_for_each(|it| it.write(&Record::attachment(data)))?;
         fs::rename(leftover, data).and_then(|()| paths::sync(data))
     })
 }

@@ -138,6 +138,9 @@ pub(super) fn file(entry: &Entry) -> PathBuf {
 pub(super) async fn complete(local: &Local<'_>, entry: &Entry, tree: &Path) -> NodeApiResult<()> {
     let patch = cpu_bound(|| Patch::read(&file(entry)))
         .map_err(failed("read the list of changed files"))?;
+    if patch.is_single {
+        return Ok(());
+    }
     let path = entry.path.display();
     let unavailable = |cause: &str| {
         let text = format!(

@@ -22,6 +22,7 @@ use super::{Local, failed, journal, leftovers, patch, stage, swap};
 use crate::feature::Backups;
 use crate::local::copier::Pair;
 use crate::local::inventory;
+use crate::local::patch::Patch;
 use crate::manifest::Item;
 
 /// Interval of the checks of the free space while the trash has entries.
@@ -132,7 +133,7 @@ pub(super) async fn stage(
         return Ok(operation.locations);
     }
     // Removing the record releases the holds, so it comes first.
-    let mut operation = Operation::new(id);
+    let (mut operation, mut taken) = (Operation::new(id), Vec::new());
     operation.save(local)?;
     for entry_id in entries {
         // In this task, so that a cancelled request cannot take the hold later.
@@ -142,16 +143,22 @@ pub(super) async fn stage(
         let (owned, writers) = (record.clone(), local.client.writers());
         let action = format!("put back {}", record.entry.name);
         let entry = blocking(move || check(entry, &owned, &writers)).await;
-        let entry = entry.map_err(failed(&action))?;
+        let mut entry = entry.map_err(failed(&action))?;
         let checked = local.client.check_disks(std::slice::from_ref(&entry.path)).await;
         checked.map_err(|cause| fail(ErrorKind::Conflict, cause))?;
-        if operation.entries.iter().any(|it| covers(it, &entry) || covers(&entry, it)) {
+        if taken.iter().any(|it| covers(it, &entry) || covers(&entry, it)) {
             let text = format!("failed to {action}: another entry has the same data");
             return Err(Error::invalid(text).hint("select one").into());
         }
+        taken.push(entry.clone());
         let attachment = Record::attachment(record.data());
         let patch =
             attachment.try_exists().map_err(failed(&action))?.then(patch::Progress::default);
+        entry.subject = describe(survey, &entry);
+        if patch.is_some() && Patch::read(&attachment).map_err(failed(&action))?.is_single {
+            entry.path.pop();
+            entry.keep.clear();
+        }
         let entry = operation.add(local, survey, Entry { patch, ..entry }).await?;
         let (from, dir) = (record.data().to_owned(), entry.work_dir.clone());
         let shortage = blocking(move || disk::shortage(&dir, disk::usage(&[&from])?.total)).await;
@@ -197,8 +204,11 @@ fn destination(
             it.volume_key == volume_key && it.namespace == namespace
         }
     });
-    let at =
-        |path: PathBuf| (path.display().to_string(), Entry { path, is_file, ..Entry::default() });
+    let at = |path: PathBuf| {
+        let mut roots = survey.volumes.iter().map(|it| Path::new(&it.item.host_path));
+        let is_piece = roots.any(|it| it.is_absolute() && path != it && path.starts_with(it));
+        (path.display().to_string(), Entry { path, is_file, is_piece, ..Entry::default() })
+    };
     let definition = json!(record.definition);
     let item =
         Item { name, namespace, volume_key, host_path, is_file, definition, ..Item::default() };

@@ -11,13 +11,14 @@ use stead_model::job::JobStatus;
 use stead_model::{Index, Job, JobKey, Node, NodeStatus, Timestamp, container, isolation, project};
 use stead_operation::feature::holds::{self, Held, Until};
 use stead_operation::feature::jobs::{Groups, edit};
+use stead_operation::health::is_broken;
 use stead_server::{DeregisterJob, RegisterJob};
 use stead_state::State;
 
 use crate::feature::leader::repository::on_node;
 use crate::feature::leader::run::Definition;
 use crate::feature::{Backups, node};
-use crate::local::inventory;
+use crate::local::{inventory, uses};
 use crate::manifest::{Item, JobRef};
 
 const START_HINT: &str =
@@ -33,6 +34,9 @@ pub(super) struct AffectedJob {
     pub was_running: bool,
     /// Whether the job runs after a successful restore.
     pub will_run: bool,
+    /// The groups that write no data, and did not work before. They do not decide the verdict.
+    #[serde(default)]
+    pub broken: BTreeSet<String>,
 }
 
 impl AffectedJob {
@@ -41,7 +45,16 @@ impl AffectedJob {
         // Starting a completed batch job would run it again.
         let was_running = job.is_some_and(|job| !job.stop && job.status != JobStatus::Dead);
         let will_run = was_running && job.is_some_and(|job| !project::is_one_off(job));
-        Self { version: job.map(|job| job.version), key, was_running, will_run }
+        let broken = job.map(|job| broken_groups(state, job)).unwrap_or_default();
+        Self { version: job.map(|job| job.version), key, was_running, will_run, broken }
+    }
+
+    /// Returns the groups that must work after the restore.
+    fn judged(&self, state: &State) -> Groups {
+        let all = state.job(&self.key).into_iter().flat_map(|job| &job.task_groups);
+        let names = all.map(|it| it.name.clone()).filter(|it| !self.broken.contains(it));
+        let names = if self.broken.is_empty() { BTreeSet::new() } else { names.collect() };
+        Groups { job: self.key.clone(), names }
     }
 
     /// Returns the ways in which the job does not continue as it was.
@@ -56,6 +69,13 @@ impl AffectedJob {
         let text = "runs again, and may change the restored data";
         exited.iter().map(|it| format!("the exited container {} {text}", it.name)).collect()
     }
+}
+
+fn broken_groups(state: &State, job: &Job) -> BTreeSet<String> {
+    let all = container::list(job, state.allocs_by_job(&job.key()).map(|alloc| &**alloc));
+    let groups = all.iter().filter(|it| is_broken(it)).filter_map(|it| job.group(&it.group));
+    let stateless = groups.filter(|it| uses::declared(job, it, 0).iter().all(|it| !it.writes));
+    stateless.map(|it| it.name.clone()).collect()
 }
 
 /// The name of a replaced item, with the jobs that use it or a path in it, or that can write it
@@ -178,8 +198,8 @@ pub(super) async fn start(
     jobs: &[AffectedJob],
     index: Index,
 ) -> NodeApiResult<()> {
-    let keys: Vec<&JobKey> = jobs.iter().filter(|job| job.will_run).map(|job| &job.key).collect();
-    for key in &keys {
+    let jobs: Vec<_> = jobs.iter().filter(|job| job.will_run).collect();
+    for AffectedJob { key, .. } in &jobs {
         unstop(store, key).await?;
         holds::resume(store, key).await?;
     }
@@ -192,7 +212,7 @@ pub(super) async fn start(
             )
         })
     };
-    let observations: Vec<_> = keys.into_iter().map(Groups::all).map(observe).collect();
+    let observations: Vec<_> = jobs.iter().map(|it| observe(it.judged(&store.0.state()))).collect();
     futures::future::try_join_all(observations).await.map(drop)
 }
 

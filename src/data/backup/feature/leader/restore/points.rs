@@ -57,7 +57,8 @@ pub(super) async fn stage(
             continue;
         };
         let (operation, time) = (journal.id.clone(), stead_sys::clock::unix_nanos());
-        let point = Point { operation, time, version, create_index, ..Point::default() };
+        let point =
+            Point { operation, time, version, create_index, is_restore: true, ..Point::default() };
         let mut staged = Staged { key: key.clone(), point, names: Vec::new(), images: Vec::new() };
         staged.point.images = job.map(|it| risks::images(&state, it)).unwrap_or_default();
         for (name, jobs) in users.iter().filter(|it| it.1.contains(app)) {
