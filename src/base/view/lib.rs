@@ -11,6 +11,8 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+#[doc(hidden)]
+pub mod access;
 pub mod account;
 mod alert;
 mod alloc;

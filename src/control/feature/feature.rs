@@ -70,6 +70,12 @@ pub trait Feature: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Returns the addresses that a job would have in place of its stored version.
+    #[doc(hidden)]
+    fn addresses(&self, _job: &Job) -> Vec<stead_view::access::Address> {
+        Vec::new()
+    }
+
     /// Returns the reason why only a management token may submit the job, if there is one.
     fn refusal(&self, _job: &Job) -> Option<String> {
         None

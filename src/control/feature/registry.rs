@@ -14,6 +14,7 @@ use stead_model::gauge::Gauge;
 use stead_model::{Job, JobKey, NodeId, TaskGroup};
 use stead_state::State;
 use stead_sys::error::ErrorKind;
+use stead_view::access::Planned;
 
 use crate::{Context, Feature, Handler, NodeMethod, StopPhase, Store, fail};
 
@@ -82,6 +83,13 @@ impl Features {
     /// See [`Feature::warnings`].
     pub fn warnings(&self, job: &Job, state: Option<&State>) -> Vec<String> {
         self.all.iter().flat_map(|it| it.warnings(job, state)).collect()
+    }
+
+    /// Returns the addresses of a job after it has replaced the stored one, with the changes.
+    #[doc(hidden)]
+    pub fn plan_access(&self, stored: Option<&Job>, job: &Job) -> Vec<Planned> {
+        let of = |job: &Job| self.all.iter().flat_map(|it| it.addresses(job)).collect::<Vec<_>>();
+        Planned::compare(&stored.map(of).unwrap_or_default(), &of(job))
     }
 
     /// See [`Feature::activity`].

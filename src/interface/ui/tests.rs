@@ -146,7 +146,10 @@ async fn a_domain_has_its_protection_and_opens_the_app() {
         "Name": "r", "Namespace": "default", "JobID": "shop", "Status": "ready",
         "Hosts": ["a.test"], "URLs": ["https://a.test"],
     });
-    let status = json!({ "Routes": [route], "Restrictions": { "r": ["with a password"] } });
+    let address = json!({
+        "Address": "https://a.test", "Audience": "login", "Detail": "only clients with a password",
+    });
+    let status = json!({ "Routes": [route], "Access": [address] });
     let site = Site::new(json!({ "ingress/status": status }));
     let (_, page) = site.get(&format!("{PROJECT}/domains")).await;
     assert!(page.contains("open-app") && page.contains("Only clients with a password"), "{page}");

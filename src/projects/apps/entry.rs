@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use stead_compose::catalog::{
-    BUILT_IN, DOMAIN_VALUE, Details, Header, Install, LOGIN_KEY, LOGIN_VALUE, Listing,
-    follow_domain,
+    BUILT_IN, DOMAIN_VALUE, Details, Header, Install, LOGIN_VALUE, Listing, follow_domain,
 };
 use stead_compose::convert::Domain;
 use stead_compose::record::{Definition, MAIN_FILE, Problem, Source};
@@ -145,9 +144,6 @@ impl Entry {
         };
         definition.source = self.source();
         definition.settings.node.clone_from(&request.node);
-        if let Some(compose) = definition.files.0.get_mut(MAIN_FILE) {
-            *compose = append(compose, &format!("{LOGIN_KEY}: ${{{LOGIN_VALUE}:-true}}"));
-        }
         for (name, value) in &request.values.0 {
             if !is_free_name(name) || !definition.values.0.contains_key(name) {
                 let known: Vec<&str> = definition
@@ -205,7 +201,7 @@ impl Entry {
         self.header.inputs.iter().any(|it| it.name == name && it.default.as_deref() == Some(value))
     }
 
-    /// Sets the login, and the values that are neither empty nor defaults.
+    /// Sets the values that are neither empty nor defaults, and the login for the review.
     fn apply_choices(&self, request: &Install, definition: &mut Definition) {
         for (name, value) in &request.values.0 {
             if !value.is_empty() && !self.is_default(name, value) {

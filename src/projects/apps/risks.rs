@@ -135,7 +135,8 @@ impl Findings {
             stead_compose::convert(project, &options).map_err(|all| first_error(&all))?;
         let document: Value =
             stead_sys::json::from_str(&loaded.to_json()).map_err(|it| it.to_string())?;
-        let mut found = Self { has_login: document[LOGIN_KEY] == "true", ..Self::default() };
+        let has_login = project.extensions.get(LOGIN_KEY).is_some_and(|it| it.value == "true");
+        let mut found = Self { has_login, ..Self::default() };
         for service in &project.services {
             found.service(service, &document["services"][&service.name]);
             found.volumes.extend(anonymous_volumes(name, service, 0));

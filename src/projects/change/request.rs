@@ -1,14 +1,17 @@
 //! Turns the request of a person or a script into a proposal.
 
-use stead_compose::record::{Applied, Effect, Preview, Subject};
+use stead_compose::access::Login;
+use stead_compose::record::{Address, Applied, Effect, Preview, Subject};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_plan::api::{Plan, Request, Started};
 use stead_plan::risk::Origin;
+use stead_plan::store;
 use stead_project::Record;
 use stead_project::draft::{Draft, Rejection, Session, plain};
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::ids;
+use stead_view::access::Audience;
 
 use crate::{Changes, Part, Proposal, journal, undo};
 
@@ -32,11 +35,19 @@ async fn proposal(
         (None, Some(derived)) => {
             (Origin::Up, session.draft_derived(record, edit, derived).await?, Vec::new())
         }
-        (None, None) => (Origin::Edit, Box::pin(session.draft(record, edit)).await?, Vec::new()),
+        (None, None) => {
+            let draft = Box::pin(session.draft_with(record, edit, request.login.as_ref())).await?;
+            (Origin::Edit, draft, Vec::new())
+        }
     };
     let Draft { mut version, preview, index, restarts, notes, .. } = draft;
     if version.note.is_empty() {
-        version.note = cause(&preview);
+        version.note = match &request.login {
+            Some(Login { service: Some(name), is_on }) => {
+                format!("Turned the login of {name} {}", if *is_on { "on" } else { "off" })
+            }
+            _ => cause(&preview),
+        };
     }
     let proposal = Proposal {
         id: ids::uuid(),
@@ -55,10 +66,16 @@ async fn proposal(
 /// Completes the plan of a request with that of its proposal.
 fn merged(
     mut own: Plan,
-    Plan { risks, new_code, data, stores, restarts, broken, .. }: Plan,
+    Plan { risks, new_code, data, stores, restarts, broken, access, .. }: Plan,
 ) -> Plan {
     own.restarts.extend(restarts);
-    Plan { risks, new_code, data, stores, broken, ..own }
+    let served = access.iter().map(|it| &it.after).filter(|it| it.audience != Audience::NotServed);
+    own.preview.addresses.extend(served.map(|it| Address {
+        service: it.service.clone(),
+        address: it.address.clone(),
+        reachable_from: it.detail.clone(),
+    }));
+    Plan { risks, new_code, data, stores, broken, access, ..own }
 }
 
 /// Describes an edit for the history, without a value.
@@ -87,8 +104,13 @@ pub(crate) async fn plan(
         Ok((plan, None)) => Ok(plan),
         Ok((own, Some(proposal))) => {
             let mut plan = merged(own, cx.plan(&session.store, proposal).await?);
-            if let Some(target) = plan.target.as_mut().filter(|_| plan.data.is_empty()) {
-                target.data_time = None;
+            let times = plan.stores.iter().filter_map(|it| match it.effect {
+                store::Effect::Returns(time) => Some(time),
+                _ => None,
+            });
+            if let Some(target) = &mut plan.target {
+                target.data_time =
+                    times.min().or(target.data_time).filter(|_| !plan.data.is_empty());
             }
             Ok(plan)
         }

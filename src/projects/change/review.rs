@@ -145,10 +145,7 @@ fn version_before_down(store: &Store, proposal: &Proposal) -> NodeApiResult<Opti
     let mut found = draft::startable(&Record::read(store, &after.job.key())?, before)?;
     if let Some(version) = &mut found {
         // The `down` has closed the domains and ports that this `up` does not open.
-        stead_plan::access::keep(&after.job, &mut version.job);
-        if let Some((today, old)) = after.definition.as_ref().zip(version.definition.as_mut()) {
-            stead_plan::access::keep_definition(today, old);
-        }
+        stead_project::access::keep(after, version, false);
     }
     Ok(found)
 }
@@ -225,6 +222,8 @@ impl Review<'_> {
             self.found.plan.risks.extend(risks);
             self.add_verdict(&before.job, job, &mut scope, &replaced);
         }
+        let stored = store.0.state().job(&key).cloned();
+        self.found.plan.access.extend(cx.features()?.plan_access(stored.as_deref(), job));
         if self.points.is_empty() {
             let old = part.before.as_ref().map(|it| &it.job);
             let adopted = Box::pin(adoption::review(cx, store, old, job, &scope, volumes)).await;

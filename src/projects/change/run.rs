@@ -317,6 +317,10 @@ impl Run<'_> {
                     scope.nodes.first(),
                 )
                 .await?;
+                if stead_plan::access::has_new_checks(&before.job, &part.after.job) {
+                    stead_project::access::keep(&part.after, &mut before, true);
+                    before.keeps_access = true;
+                }
                 let job = &mut before.job;
                 // The previous version of a batch job would run a second time.
                 job.stop |=

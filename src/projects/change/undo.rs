@@ -3,7 +3,7 @@
 use serde_json::json;
 use stead_compose::record::{Edit, Effect, Subject};
 use stead_feature::fail;
-use stead_http::node_api::{NodeApiError, NodeApiResult};
+use stead_http::node_api::NodeApiResult;
 use stead_model::Job;
 use stead_model::project::GIT_DATA_SUFFIX;
 use stead_plan::api::{Event, Undo};
@@ -37,15 +37,6 @@ pub(crate) async fn draft(
     points.retain(|it| !undo.keeps_data && (!it.volumes.is_empty() || !it.shared.is_empty()));
     target.data_time.take_if(|_| undo.keeps_data);
     if target.data_time.is_none() && points.iter().any(|it| !it.volumes.is_empty()) {
-        // A backup would replace more than the restore did, and with older data.
-        if points.iter().all(|it| it.is_restore) {
-            let hint = format!(
-                "`stead history {}` lists the backups, and -to selects one",
-                ShellWord(&session.key.id)
-            );
-            let text = "the trash does not have the data that the restore has replaced";
-            return Err(NodeApiError::from(Error::conflict(text).hint(hint)).into());
-        }
         return Ok((backup_of(session, &target, &points).await?, None));
     }
     if !session.is_management && points.iter().any(|it| !it.operation.starts_with(COPY_PREFIX)) {
@@ -76,7 +67,8 @@ pub(crate) async fn draft(
     }
 
     if !undo.has_old_access {
-        stead_plan::access::keep(&today.job, &mut draft.version.job);
+        let wanted = stead_plan::access::narrowed(&today.job, &draft.version.job);
+        stead_plan::access::keep(&wanted, &mut draft.version.job);
         draft.version.keeps_access = true;
         draft.preview.lines.retain(|it| it.subject != Subject::Login);
     }
@@ -169,6 +161,15 @@ fn previous<'a>(history: &'a History, repeats: &[u64]) -> Option<&'a Event> {
 
 /// Returns the last backup of a version whose snapshot is gone.
 async fn backup_of(session: &Session, target: &Event, points: &[Point]) -> NodeApiResult<Event> {
+    // A backup would replace more than the restore did, and with older data.
+    if points.iter().all(|it| it.is_restore) {
+        let hint = format!(
+            "`stead history {}` lists the backups, and -to selects one",
+            ShellWord(&session.key.id)
+        );
+        let text = "the trash does not have the data that the restore has replaced";
+        return Err(Error::conflict(text).hint(hint).into());
+    }
     let lifetime = target.time..points.first().map_or(0, |it| it.time / 1_000_000_000);
     let found = history::backups(session)
         .await

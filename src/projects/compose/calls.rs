@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use stead_api_client::{Ignored, routes};
 
+use crate::access::Access;
 use crate::catalog::{Details, Found, IndexStatus, Review};
 pub use crate::deploy::api::Adapter;
 use crate::record::{Applied, Preview, Summary, UserNamespaces, Version, View};
@@ -34,6 +35,7 @@ routes! {
     restart_project(name) = PUT "project/*/restart" -> Applied;
     start_project(name) = PUT "project/*/start" -> Applied;
     stop_project(name) = PUT "project/*/stop" -> Applied;
+    project_access(name) = GET "project/*/access" -> Access;
     project_versions(name) = GET "project/*/versions" -> Vec<Version>;
 
     apps() = GET "apps" -> Found;

@@ -4,6 +4,8 @@
 //! [`Files`], so the web UI can load pasted text without exposing the agent's disk.
 
 #[doc(hidden)]
+pub mod access;
+#[doc(hidden)]
 pub mod calls;
 pub mod catalog;
 pub mod convert;

@@ -7,6 +7,7 @@
 //! | `GET projects/user-namespaces[?node=ID]` | | [`UserNamespaces`] |
 //! | `GET project/NAME[?version=N][&reveal=true][&deleted=true]` | | [`View`] |
 //! | `GET project/NAME/versions` | | A list of [`Version`], newest first |
+//! | `GET project/NAME/access` | | The record of access, which is internal |
 //! | `PUT project/NAME/plan` | [`Edit`] | [`Preview`] |
 //! | `PUT project/NAME` | [`Edit`] | [`Applied`] |
 //! | `PUT project/NAME/stop`, `…/start`, `…/restart` | | [`Applied`] |
@@ -19,6 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use stead_model::Items;
+
+use crate::convert::Domain;
 
 /// Name of the Compose file of a pasted project, and of one from a catalog.
 pub const MAIN_FILE: &str = "compose.yaml";
@@ -159,6 +162,31 @@ pub struct View {
     pub missing_values: BTreeSet<String>,
     /// Conditions that need attention, such as a job that was changed apart from its record.
     pub notices: Vec<String>,
+}
+
+impl View {
+    /// Returns the service and port to which a new domain leads by default: those of the app's
+    /// domains, or else its only service. `None` if there are several. The host is not meaningful.
+    #[doc(hidden)]
+    pub fn usual_destination(&self) -> Option<Domain> {
+        let mut all: Vec<Domain> =
+            self.definition.domains.iter().filter_map(|it| it.parse().ok()).collect();
+        if all.is_empty() {
+            let whole = |service: &String| Domain {
+                service: service.clone(),
+                port: None,
+                host: String::new(),
+            };
+            all.extend(self.services.keys().map(whole));
+        }
+        // A path leads to a part of the app.
+        let has_whole = all.iter().any(|it| !it.host.contains('/'));
+        all.retain(|it| !has_whole || !it.host.contains('/'));
+        let first = all.first()?;
+        all.iter()
+            .all(|it| (&it.service, it.port) == (&first.service, first.port))
+            .then(|| first.clone())
+    }
 }
 
 /// An error or a warning.

@@ -1,18 +1,19 @@
-//! Gives an older version of an app today's routes, logins and public ports, and switches logins.
+//! Gives an older version of an app today's routes, logins and public ports.
 //!
 //! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
-use serde_json::json;
-use stead_compose::catalog::{GIT_LOGINS_VALUE, LOGIN_KEY, LOGIN_VALUE, follow_domain};
+use serde_json::{Map, Value, json};
+use stead_compose::access::{self, Rules};
+use stead_compose::catalog::follow_domain;
 use stead_compose::convert::{DOMAINS_META, Domain, Options};
 use stead_compose::deploy::{Exposure, openings};
-use stead_compose::record::{Definition, Edit, Source};
-use stead_compose::{Project, stored};
+use stead_compose::record::Definition;
+use stead_compose::stored;
 use stead_model::exposure::{LOOPBACK_NETWORK, PRIVATE_NETWORK};
 use stead_model::job_meta::PUBLIC_META;
-use stead_model::{Items, Job, Port, Service as Block, TaskGroup};
+use stead_model::{Job, Port, Service as Block, TaskGroup};
 
 use crate::ports::{self, Reach};
 use crate::service::Service;
@@ -176,15 +177,10 @@ fn add_port(group: &mut TaskGroup, today: &TaskGroup, label: &str) {
     }
 }
 
-/// Gives an older definition today's domains, public ports and `x-stead-login`, for the services
-/// that it has. Its labels stay, so the job that is derived from it still needs [`keep`].
+/// Gives an older definition today's domains and public ports, for the services that it has.
 pub fn keep_definition(today: &Definition, old: &mut Definition) {
     let before = old.clone();
-    old.values.0.remove(GIT_LOGINS_VALUE);
-    for name in [LOGIN_VALUE, GIT_LOGINS_VALUE] {
-        old.values.0.extend(today.values.0.get(name).map(|it| (name.to_owned(), it.clone())));
-    }
-    let Some(project) = load(old) else { return };
+    let Ok(project) = stored::load("app", old).map(|it| it.project) else { return };
     let jobs = stored::draft("app", today).zip(stored::draft("app", old));
     // Returns the name that one of today's services has in `old`.
     let former = |name: &str| {
@@ -208,175 +204,99 @@ pub fn keep_definition(today: &Definition, old: &mut Definition) {
         old.public = options.public.iter().map(ToString::to_string).collect();
     }
     follow_domain(&before, old);
-    let Some(current) = load(today) else { return };
-    for scope in [None].into_iter().chain(current.services.iter().map(|it| Some(it.name.as_str())))
-    {
-        let (wanted, name) = (login(&current, scope), scope.map(former));
-        let name = name.as_deref();
-        let is_right = |it: &Definition| load(it).is_some_and(|it| login(&it, name) == wanted);
-        let Some(value) = wanted.as_ref().filter(|_| !is_right(old)) else { continue };
-        // Loading shows whether a place in the text was the right one.
-        let found = old.files.0.iter().find_map(|(path, text)| {
-            with_login(text, name, value).into_iter().find_map(|text| {
-                let mut changed = old.clone();
-                changed.files.0.insert(path.clone(), text);
-                is_right(&changed).then_some(changed)
-            })
-        });
-        if let Some(found) = found {
-            *old = found;
-        }
-    }
 }
 
-fn load(definition: &Definition) -> Option<Project> {
-    Some(stored::load("app", definition).ok()?.project)
-}
-
-/// Returns the edit that turns the login of one service on or off, and that of no other service with
-/// a route. `None` if a label decides the login, or a file that is only a copy.
-#[doc(hidden)]
-pub fn switch_login(definition: &Definition, service: &str, is_on: bool) -> Option<Edit> {
-    let (project, wanted) = (load(definition)?, is_on.to_string());
-    let own = project.service(service)?;
-    if own
-        .labels
-        .iter()
-        .chain(&own.deploy.labels)
-        .any(|it| it.0.eq_ignore_ascii_case("ingress.login"))
-    {
-        return None;
-    }
-    // A login that names policies is on already, and must not admit more people.
-    if is_on == (login(&project, Some(service))? != "false") {
-        return Some(Edit::default());
-    }
-    let domains: Vec<Domain> = definition.domains.iter().filter_map(|it| it.parse().ok()).collect();
-    login_edits(definition, service, is_on).into_iter().find(|edit| {
-        let mut changed = definition.clone();
-        changed.values.0.extend(edit.set_values.0.clone());
-        changed.files.0.extend(edit.set_files.0.clone());
-        let Some(changed) = load(&changed) else { return false };
-        project.services.iter().all(|it| {
-            let [old, new] = [&project, &changed].map(|all| login(all, Some(&it.name)));
-            let may_have_route = domains.iter().any(|domain| domain.service == it.name)
-                || !it.labels.is_empty()
-                || !it.deploy.labels.is_empty();
-            if it.name == service {
-                new.as_ref() == Some(&wanted)
-            } else {
-                old == new || !may_have_route
+/// Returns `today`'s job with the restrictions that it has lost since `then`. An undo keeps that.
+pub fn narrowed(today: &Job, then: &Job) -> Job {
+    let mut job = today.clone();
+    for (group, now) in job.task_groups.iter_mut().zip(&today.task_groups) {
+        let Some(old) = ports::group_in(then, today, now) else { continue };
+        for block in blocks(group).filter(|it| it.tags.iter().any(|tag| is_access(tag))) {
+            let same = routed(old).find(|it| it.name == block.name);
+            if let Some(old) =
+                same.or_else(|| routed(old).next().filter(|_| routed(now).count() == 1))
+            {
+                narrow_tags(block, old);
             }
-        })
-    })
-}
-
-/// Returns the edits that may switch the login of a service, in order of preference.
-fn login_edits(definition: &Definition, service: &str, is_on: bool) -> Vec<Edit> {
-    let one = |name: &str, text: String| Items([(name.to_owned(), text)].into());
-    let value = |name: &str, text: String| Edit { set_values: one(name, text), ..Edit::default() };
-    let mut edits = vec![value(LOGIN_VALUE, is_on.to_string())];
-    match definition.source {
-        Source::Directory { .. } => {}
-        Source::Git { .. } => {
-            let listed = definition.values.0.get(GIT_LOGINS_VALUE).map_or("", String::as_str);
-            let others =
-                listed.split(',').map(str::trim).filter(|it| !it.is_empty() && *it != service);
-            let names: Vec<&str> = others.chain(is_on.then_some(service)).collect();
-            edits.push(value(GIT_LOGINS_VALUE, names.join(",")));
         }
-        Source::Pasted | Source::Catalog { .. } => {
-            for (path, text) in &definition.files.0 {
-                let texts = with_login(text, Some(service), &is_on.to_string()).into_iter();
-                edits.extend(texts.map(|it| Edit { set_files: one(path, it), ..Edit::default() }));
+        // `-public` stays, as a domain does.
+        let has_flag = now.tasks.iter().any(|it| it.meta.contains_key(PUBLIC_META));
+        for network in &mut group.networks {
+            for port in network.reserved_ports.iter_mut().chain(&mut network.dynamic_ports) {
+                let was = ports::of(old).find(|it| it.label == port.label);
+                if let Some(was) = was.filter(|it| ports::reach(it) < ports::reach(port))
+                    && !(has_flag && ports::reach(port) == Reach::Public)
+                {
+                    port.host_network.clone_from(&was.host_network);
+                }
             }
         }
     }
-    edits
+    job
 }
 
-/// Returns the login of a service, or of the project. `None` if there is no such service.
-fn login(project: &Project, service: Option<&str>) -> Option<String> {
-    let own = match service {
-        Some(name) => project.service(name)?.extensions.get(LOGIN_KEY),
-        None => None,
+/// Whether `new` has a restriction or a password that a return to `old` would take away.
+pub fn has_new_checks(old: &Job, new: &Job) -> bool {
+    let passwords = |job: &Job| -> BTreeSet<String> {
+        let tags = job.task_groups.iter().flat_map(routed).flat_map(access_tags);
+        tags.filter(|it| rule(it).0.to_ascii_lowercase().ends_with("auth.users")).collect()
     };
-    let key = own.or_else(|| project.extensions.get(LOGIN_KEY));
-    Some(key.and_then(|it| it.value.as_str()).unwrap_or("false").to_owned())
-}
-
-/// Returns a text for each place that may hold the login of a service, or of the project.
-fn with_login(text: &str, service: Option<&str>, value: &str) -> Vec<String> {
-    const MAX_PLACES: usize = 16;
-    let (entry, mut found) = (format!("{LOGIN_KEY}: {}", json!(value)), Vec::new());
-    for (at, _) in text.match_indices(LOGIN_KEY).take(MAX_PLACES) {
-        let (head, rest) = text.split_at(at);
-        if service.is_none() == (head.is_empty() || head.ends_with('\n')) {
-            // In a flow mapping, other keys follow on the same line.
-            let old = ["true", "false"].map(|it| format!("{LOGIN_KEY}: {}", json!(it)));
-            let tail = old.iter().find_map(|it| rest.strip_prefix(it.as_str()));
-            found.extend(tail.map(|tail| format!("{head}{entry}{tail}")));
-            found.push(format!("{head}{entry}\n{}", rest.split_once('\n').unwrap_or_default().1));
-        }
-    }
-    let Some(name) = service else {
-        found.extend(text.trim_start().strip_prefix('{').map(|rest| format!("{{{entry}, {rest}")));
-        found.push(format!("{}\n{entry}\n", text.strip_suffix('\n').unwrap_or(text)));
-        return found;
+    let ([then, now], mut groups) = ([old, new].map(passwords), old.task_groups.iter());
+    let has_wider_port = |group: &TaskGroup| {
+        let today = ports::group_in(new, old, group);
+        ports::of(group).any(|it| ports::find(today, it).is_some() && ports::is_wider(today, it))
     };
-    for (at, key) in text.match_indices(&format!("{name}:")).take(MAX_PLACES) {
-        let (head, rest) = text.split_at(at + key.len());
-        if let Some(rest) = rest.trim_start().strip_prefix('{') {
-            found.push(format!("{head} {{{entry}, {rest}"));
-        } else if let Some((line, rest)) = rest.split_once('\n') {
-            let indent = &rest[..rest.len() - rest.trim_start().len()];
-            found.push(format!("{head}{line}\n{indent}{entry}\n{rest}"));
-        }
-    }
-    found
+    openings(new, old).iter().any(|it| it.lost.is_some())
+        || !now.is_empty() && !then.is_subset(&now)
+        || groups.any(has_wider_port)
 }
 
-#[cfg(test)]
-mod tests {
-    use stead_compose::record::MAIN_FILE;
+/// Splits a tag into its key in [`Rules`] and its value.
+fn rule(tag: &str) -> (String, String) {
+    let separator = if tag.starts_with("ingress=") { ' ' } else { '=' };
+    let (key, value) = tag.split_once(separator).unwrap_or((tag, ""));
+    (key.to_owned(), value.to_owned())
+}
 
-    use super::*;
+fn narrow_tags(block: &mut Block, old: &Block) {
+    let [today, then] =
+        [&*block, old].map(|it| access_tags(it).iter().map(|it| rule(it)).collect::<Rules>());
+    let wanted = access::narrowed(&today, &then);
+    let is_changed = |key: &String| today.get(key) != wanted.get(key);
+    block.tags.retain(|tag| !is_access(tag) || !is_changed(&rule(tag).0));
+    block.tags.extend(wanted.iter().filter(|it| is_changed(it.0)).map(|(key, value)| {
+        match value.as_str() {
+            "" => key.clone(),
+            _ if key.starts_with("ingress=") => format!("{key} {value}"),
+            _ => format!("{key}={value}"),
+        }
+    }));
+}
 
-    fn definition(source: Source, web: &str) -> Definition {
-        let domains = vec!["web:80=a.test".to_owned(), "api:80=b.test".to_owned()];
-        let mut found = Definition { source, domains, ..Definition::default() };
-        let text =
-            format!("services:\n  api:\n    image: a\n    x-stead-login: family\n  web:{web}\n");
-        found.files.0.insert(MAIN_FILE.to_owned(), text);
-        found
-    }
-
-    #[test]
-    fn a_switch_changes_the_login_of_one_service() {
-        let git = json!({ "Kind": "git", "Repository": "", "Url": "", "Branch": "", "Commit": "" });
-        let git: Source = serde_json::from_value(git).unwrap();
-        for (source, web) in [
-            (Source::Pasted, "\n    image: a"),
-            (Source::Pasted, " {image: a}"),
-            (git, " {image: a}"),
-        ] {
-            let mut app = definition(source, web);
-            for is_on in [true, false, true] {
-                let edit = switch_login(&app, "web", is_on).expect(web);
-                assert_eq!(edit.set_files.0.is_empty(), app.source != Source::Pasted);
-                app.files.0.extend(edit.set_files.0);
-                app.values.0.extend(edit.set_values.0);
-                let logins =
-                    ["web", "api"].map(|it| login(&load(&app).unwrap(), Some(it)).unwrap());
-                assert_eq!(logins, [is_on.to_string().as_str(), "family"]);
-            }
+/// Gives the containers of an older job today's labels for Traefik, which may read them through
+/// Docker's socket.
+pub fn keep_labels(today: &Job, job: &mut Job) {
+    fn labels(config: &mut Value) -> Option<&mut Map<String, Value>> {
+        match config {
+            Value::Array(blocks) => blocks.first_mut()?.as_object_mut(),
+            other => other.as_object_mut(),
         }
     }
-
-    #[test]
-    fn a_switch_overrides_no_label_and_widens_no_login() {
-        let app = definition(Source::Pasted, " {image: a, labels: [ingress.login=true]}");
-        assert!(switch_login(&app, "web", false).is_none());
-        assert!(switch_login(&app, "api", true).unwrap().set_files.0.is_empty());
+    // A label that refers to a variable needs the template of its own version.
+    let is_plain =
+        |key: &String, value: &Value| is_access(key) && !value.to_string().contains("${");
+    let old = job.clone();
+    let tasks = job.task_groups.iter_mut().flat_map(|it| &mut it.tasks);
+    for (task, was) in tasks.zip(Service::all_tasks(&old)) {
+        let now = was.find_in(today).and_then(|it| it.task.config.as_ref()?.get("labels").cloned());
+        let own = task.config.as_mut().and_then(|it| labels(it.get_mut("labels")?));
+        let Some((own, mut now)) = own.zip(now) else { continue };
+        let Some(now) = labels(&mut now) else { continue };
+        if own.keys().any(|key| is_access(key)) {
+            own.retain(|key, _| {
+                !is_access(key) || now.get(key).is_some_and(|it| !is_plain(key, it))
+            });
+            own.extend(now.clone().into_iter().filter(|(key, value)| is_plain(key, value)));
+        }
     }
 }

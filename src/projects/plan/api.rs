@@ -7,8 +7,10 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use stead_api_client::routes;
+use stead_compose::access::Login;
 use stead_compose::deploy::Derived;
 use stead_compose::record::{Applied, Edit, Preview};
+use stead_view::access::Planned;
 
 use crate::risk::{Consent, Origin, Risk};
 use crate::store::StoreLine;
@@ -30,6 +32,8 @@ pub struct Request {
     pub derived: Option<Derived>,
     /// Replaces the edit, apart from its expected version.
     pub undo: Option<Undo>,
+    /// Switches a login, without a change of the files.
+    pub login: Option<Login>,
     pub consent: Consent,
     /// Whether new code stays after its failure.
     pub keeps_failure: bool,
@@ -70,6 +74,8 @@ pub struct Plan {
     pub data: BTreeSet<String>,
     /// The effect on each volume and host path.
     pub stores: Vec<StoreLine>,
+    /// Each address of the app, with its clients.
+    pub access: Vec<Planned>,
     /// The state to which an undo returns. For a backup, the rest of the plan is empty, and the
     /// caller continues with the restore of the job.
     pub target: Option<Event>,

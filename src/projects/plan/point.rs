@@ -92,6 +92,7 @@ impl Image {
 /// The data of an app at the time at which one of its versions was replaced.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent properties")]
 pub struct Point {
     /// The `operation` of its entries in the trash.
     pub operation: String,

@@ -20,6 +20,12 @@ impl<'a> Service<'a> {
         image_pin::tasks(job).map(move |(group, task)| Self { job, group, task })
     }
 
+    /// Like [`Self::all`], also with the tasks that have no image.
+    pub(crate) fn all_tasks(job: &'a Job) -> impl Iterator<Item = Self> {
+        let groups = job.task_groups.iter();
+        groups.flat_map(move |group| group.tasks.iter().map(move |task| Self { job, group, task }))
+    }
+
     pub(crate) fn option(self, key: &str) -> &'a [Value] {
         self.task.config.as_ref().map(|it| items(it, key)).unwrap_or_default()
     }

@@ -7,7 +7,7 @@ use stead_compose::record::{Definition, MAIN_FILE};
 use stead_compose::stored;
 use stead_model::{Job, image_volume, job_meta};
 
-use crate::access::{keep, keep_definition};
+use crate::access::{keep, keep_definition, narrowed};
 use crate::clients::{Entrance, entrances};
 use crate::compare::{Facts, is_downgrade, risks};
 use crate::risk::Kind;
@@ -152,16 +152,10 @@ fn only_versions_of_one_repository_have_an_order() {
 }
 
 #[test]
-fn an_older_definition_gets_todays_domain_and_login() {
-    let mut whole = definition("site", "", &["b.test"]);
-    whole.files.0.get_mut(MAIN_FILE).expect("it has the file").push_str("x-stead-login: true\n");
-    for today in [whole, definition("web", "x-stead-login: family", &["b.test"])] {
-        let mut old = definition("web", "", &["a.test"]);
-        keep_definition(&today, &mut old);
-        assert_eq!(old.domains, ["web:3000=b.test"]);
-        let [today, old] = [today, old].map(|it| stored::draft("app", &it).unwrap());
-        assert_eq!(risks(&today, &old, &Facts::default()), []);
-    }
+fn an_older_definition_gets_todays_domain_under_its_own_name() {
+    let mut old = definition("web", "", &["a.test"]);
+    keep_definition(&definition("site", "", &["b.test"]), &mut old);
+    assert_eq!(old.domains, ["web:3000=b.test"]);
 }
 
 fn any_job() -> impl Strategy<Value = Job> {
@@ -201,6 +195,20 @@ proptest! {
         }
         prop_assert_eq!(risks(&old, &new, &Facts::default()), []);
         prop_assert_eq!(risks(&new, &old, &Facts::default()), []);
+    }
+
+    #[test]
+    fn an_undo_opens_nothing_and_returns_each_restriction(today in any_job(), then in any_job()) {
+        let mut undone = then.clone();
+        keep(&narrowed(&today, &then), &mut undone);
+        prop_assert!(!kinds(&today, &undone, &Facts::default()).contains(&Kind::Opens));
+        let has = |job: &Job, tag: &str| {
+            job.task_groups.iter().flat_map(|it| it.all_services()).any(|it| it.tags.iter().any(|it| it == tag))
+        };
+        for tag in ["ingress.login=true", "ingress.private=true"] {
+            let is_served = !Options::of_job(&today).domains.is_empty();
+            prop_assert_eq!(has(&undone, tag), has(&today, tag) || (is_served && has(&then, tag)));
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use stead_compose::access::Access;
 use stead_compose::record::Definition;
 use stead_model::job::JobSubmission;
 use stead_model::{Items, Job};
@@ -20,6 +21,8 @@ pub struct Version {
     pub images: Vec<Image>,
     /// `None` for a job that is no project.
     pub definition: Option<Definition>,
+    /// The project's record of access. `None` leaves it as it is.
+    pub access: Option<Access>,
     /// The variables to write, by path. `None` deletes one.
     pub variables: BTreeMap<String, Option<Items>>,
     /// Whether the job has access settings that an undo or a restore has kept, and that its files may

@@ -86,6 +86,7 @@ pub(crate) async fn resubmit(session: &Session, record: &Record) -> NodeApiResul
 /// edit would then change more than it names.
 pub(crate) async fn check(
     session: &Session,
+    record: &Record,
     old: &Definition,
     new: &Definition,
     request: &Request,
@@ -106,7 +107,8 @@ pub(crate) async fn check(
     }
     let mut unchanged = Request { exposure: Exposure::default(), ..request.clone() };
     unchanged.recreate.clear();
-    let (loaded, choices) = (stored::load(&session.key.id, old)?, stored::choices(old));
+    let (mut loaded, choices) = (stored::load(&session.key.id, old)?, stored::choices(old));
+    record.access()?.follow(&loaded.project, &old.domains).apply(&mut loaded.project);
     let plan = Box::pin(deploy::plan_with(&session.api(), &loaded, &unchanged, &choices)).await?;
     let found: Vec<String> = plan.differences().into_iter().take(MAX_NAMED_DIFFERENCES).collect();
     if found.is_empty() {

@@ -51,7 +51,10 @@ pub(crate) async fn down(
     let keeps_variables = has_unmatched_edits(&record)?;
     if record.current().is_some() && !keeps_variables {
         keep_direct_edits(session, &mut record).await?;
-        if copied == Some(plan::current_number(&record)) {
+        // The directory has no copy of a login from the switch.
+        if copied == Some(plan::current_number(&record))
+            && (forgets_exposure || !record.access()?.differs())
+        {
             return Box::pin(remove(session, record, false)).await;
         }
     }
@@ -76,7 +79,10 @@ async fn forget_exposure(session: &Session, record: &mut Record) -> NodeApiResul
     definition.domains.clear();
     definition.public.clear();
     let note = "Forget the domains and public ports";
-    let entry = record.stage(&definition, &variables, session.caller.name(), note).await?;
+    let mut access = record.last_access()?;
+    access.is_forgotten = true;
+    let mut entry = record.stage(&definition, &variables, session.caller.name(), note).await?;
+    entry.access = record.write_access(&access).await?;
     record.commit(entry).await.map(drop)
 }
 

@@ -1,10 +1,10 @@
-//! The lines, addresses and warnings of a plan. None contains a value.
+//! The lines and warnings of a plan. None contains a value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use stead_compose::Project;
 use stead_compose::deploy::{Change, Plan};
-use stead_compose::record::{Address, Definition, Effect, Line, Preview, Problem, Subject};
+use stead_compose::record::{Definition, Effect, Line, Preview, Problem, Subject};
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
 use stead_model::reason::Exhaustion;
@@ -71,26 +71,7 @@ pub(crate) fn preview(old: &Definition, new: &Definition, plan: &Plan) -> Previe
         )));
     }
     let (lines, node_name) = (lines.concat(), plan.node_name.clone());
-    Preview { warnings, lines, addresses: addresses(plan), node_name, ..Preview::default() }
-}
-
-fn addresses(plan: &Plan) -> Vec<Address> {
-    let urls = plan.conversion.urls.iter().map(|(service, url)| Address {
-        service: service.clone(),
-        address: url.clone(),
-        reachable_from: "every network that reaches port 443 of the server".to_owned(),
-    });
-    let ports = plan.conversion.ports.iter().map(|port| Address {
-        service: port.service.clone(),
-        address: match port.host {
-            Some(number) => format!("port {number}"),
-            None if port.is_for_route => "the port behind its domain".to_owned(),
-            None => format!("a port that is chosen at its start, for {}", port.target),
-        },
-        reachable_from: port.access.describe().to_owned()
-            + if port.is_for_route { ", unless it is closed to protect a login" } else { "" },
-    });
-    urls.chain(ports).collect()
+    Preview { warnings, lines, node_name, ..Preview::default() }
 }
 
 /// Adds the volumes that start empty, and those of `old` that no service mounts afterwards.

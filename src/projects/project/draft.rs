@@ -7,9 +7,11 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use stead_api_client::v1;
+use stead_compose::access::Login;
 use stead_compose::convert::variable_prefix;
 use stead_compose::deploy::Derived;
 use stead_compose::record::{Applied, Definition, Edit, Preview, Source};
+use stead_compose::stored;
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::job_meta::FROM_META;
@@ -17,6 +19,7 @@ use stead_model::{Index, Job, VariableKey};
 use stead_plan::point::Image;
 use stead_plan::version::Version;
 use stead_sys::error::{Error, ErrorKind};
+use stead_sys::tasks::cpu_bound;
 
 pub use crate::install::{install, installed, startable};
 use crate::plan::{self, Prepared, Return};
@@ -48,7 +51,17 @@ struct Admitted {
 impl Session {
     /// Derives the job of an edited project.
     pub async fn draft(&self, record: &Record, edit: &Edit) -> Result<Draft, Rejection> {
-        self.derive(record, edit, None).await
+        self.draft_with(record, edit, None).await
+    }
+
+    /// Like [`Self::draft`], and also switches a login.
+    pub async fn draft_with(
+        &self,
+        record: &Record,
+        edit: &Edit,
+        login: Option<&Login>,
+    ) -> Result<Draft, Rejection> {
+        self.derive(record, edit, None, login).await
     }
 
     /// Like [`Self::draft`] for an edit that reverts, which then also returns to these `images`.
@@ -59,7 +72,7 @@ impl Session {
         images: &[Image],
         keeps_access: bool,
     ) -> Result<Draft, Rejection> {
-        self.derive(record, edit, Some(Return { images, keeps_access })).await
+        self.derive(record, edit, Some(Return { images, keeps_access }), None).await
     }
 
     async fn derive(
@@ -67,9 +80,10 @@ impl Session {
         record: &Record,
         edit: &Edit,
         undo: Option<Return<'_>>,
+        login: Option<&Login>,
     ) -> Result<Draft, Rejection> {
-        let Prepared { definition, plan, preview, notes } =
-            plan::prepare(self, record, edit, undo).await?;
+        let Prepared { definition, access, plan, preview, notes } =
+            plan::prepare(self, record, edit, undo, login).await?;
         let restarts = plan.restarts();
         let admitted = self.admit_derived(record, &plan.derived()).await?;
         let mut draft = Draft { preview, restarts, notes, ..admitted };
@@ -79,7 +93,7 @@ impl Session {
         for task in tasks.filter(|_| edit.revert_to.is_some()) {
             task.meta.retain(|key, value| key != FROM_META || !value.is_empty());
         }
-        draft.version.definition = Some(definition);
+        (draft.version.definition, draft.version.access) = (Some(definition), Some(access));
         draft.version.note = match edit.revert_to {
             Some(number) if edit.note.is_empty() => format!("Revert to version {number}"),
             _ => edit.note.clone(),
@@ -108,6 +122,16 @@ impl Session {
                 .preview
                 .warnings
                 .push(plain(&format!("failed to store the project's files: {error}"))),
+        }
+        let today = record.access()?;
+        if let Some(definition) = &draft.version.definition
+            && let Ok(loaded) = cpu_bound(|| stored::load(&self.key.id, definition))
+        {
+            draft.version.access = Some(today.follow(&loaded.project, &definition.domains));
+        }
+        if !derived.follows_access && draft.version.access.as_ref().unwrap_or(&today).differs() {
+            let text = "the app has access settings that are not in its files, and this command would drop them";
+            return Err(Error::conflict(text).hint("upgrade the stead that runs it").into());
         }
         draft.version.note.clone_from(&edit.note);
         Ok(draft)

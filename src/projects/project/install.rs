@@ -46,7 +46,11 @@ pub async fn install(
         let baseline = variables::baseline(record, &version.job, &written)?;
         let staged = record.stage(definition, &baseline, &version.author, &version.note).await?;
         let images = Some(record.write_images(&version.images).await?);
-        entry = Some(Entry { images, step: step.to_owned(), ..staged });
+        let access = match &version.access {
+            Some(access) => record.write_access(access).await?,
+            None => staged.access.clone(),
+        };
+        entry = Some(Entry { images, access, step: step.to_owned(), ..staged });
     }
     if !version.variables.is_empty()
         || (entry.is_some() && fingerprint(&version.job) != record.fingerprint())
@@ -144,6 +148,7 @@ pub fn installed(record: &Record) -> NodeApiResult<Option<Version>> {
     Ok(Some(Version {
         submission: state.job_submission(key, job.version).map(|it| (**it).clone()),
         variables: stored.into_iter().map(|(path, items)| (path, Some(items))).collect(),
+        access: definition.as_ref().map(|_| record.last_access()).transpose()?,
         job,
         images,
         definition,

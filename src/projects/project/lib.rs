@@ -8,6 +8,8 @@
 //!
 //! [`stead_compose::record`] has the requests and responses.
 
+#[doc(hidden)]
+pub mod access;
 mod adopt;
 mod api;
 mod control;

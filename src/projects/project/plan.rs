@@ -3,6 +3,7 @@
 use std::future::{poll_fn, ready};
 use std::path::PathBuf;
 
+use stead_compose::access::{Access, Login};
 use stead_compose::convert::{Domain, Options, PublicPort};
 use stead_compose::deploy::{self, Choices, Exposure, Plan, Request};
 use stead_compose::reconstruct::is_reconstructed;
@@ -16,6 +17,7 @@ use stead_sys::error::ErrorKind;
 use stead_sys::tasks::cpu_bound;
 use stead_sys::{clock, ids};
 
+use crate::access::{self, Treatment};
 use crate::problem::{self, Rejection};
 use crate::session::Session;
 use crate::{Record, adopt, delete, describe, edit, images, variables, volumes};
@@ -23,6 +25,7 @@ use crate::{Record, adopt, delete, describe, edit, images, variables, volumes};
 /// An edit that can be applied.
 pub(crate) struct Prepared {
     pub(crate) definition: Definition,
+    pub(crate) access: Access,
     pub(crate) plan: Plan,
     pub(crate) preview: Preview,
     pub(crate) notes: Vec<String>,
@@ -74,8 +77,9 @@ pub(crate) async fn prepare(
     record: &Record,
     edit: &Edit,
     undo: Option<Return<'_>>,
+    login: Option<&Login>,
 ) -> Result<Prepared, Rejection> {
-    let mut work = Box::pin(derive(session, record, edit, undo));
+    let mut work = Box::pin(derive(session, record, edit, undo, login));
     poll_fn(|cx| cpu_bound(|| work.as_mut().poll(cx))).await
 }
 
@@ -84,6 +88,7 @@ async fn derive(
     record: &Record,
     edit: &Edit,
     undo: Option<Return<'_>>,
+    login: Option<&Login>,
 ) -> Result<Prepared, Rejection> {
     check_target(record, edit)?;
     if !record.head.entries.is_empty() {
@@ -94,7 +99,9 @@ async fn derive(
     let (mut definition, mut warnings) = edited(record, old.as_ref(), edit, undo)?;
     let old_project =
         old.as_ref().and_then(|old| stored::load(name, old).ok()).map(|it| it.project);
-    let loaded = stored::load(name, &definition)?;
+    let mut loaded = stored::load(name, &definition)?;
+    let treatment = Treatment { keeps_today: undo.is_some_and(|it| it.keeps_access), login };
+    let access = access::settle(record, edit, treatment, &mut definition, &mut loaded.project)?;
     let (project, mut choices) = (&loaded.project, stored::choices(&definition));
     if undo.is_some() {
         choices.orphans = deploy::Orphans::Remove;
@@ -125,7 +132,7 @@ async fn derive(
         ..Request::default()
     };
     if let Some(old) = old.as_ref().filter(|_| edit.revert_to.is_none()) {
-        adopt::check(session, old, &definition, &request).await?;
+        adopt::check(session, record, old, &definition, &request).await?;
     }
     let api = &session.api();
     let mut plan = Box::pin(deploy::plan_with(api, &loaded, &request, &choices)).await?;
@@ -136,13 +143,13 @@ async fn derive(
         warnings.extend(Box::pin(checked).await?.as_ref().map(problem::located));
     }
     Box::pin(plan.check_subnets(api)).await?;
-    let notes = describe::notes(record, project, old.as_ref(), &plan)?;
+    let notes = [describe::notes(record, project, old.as_ref(), &plan)?, access.notes()].concat();
     let mut preview = describe::preview(&old.unwrap_or_default(), &definition, &plan);
     describe::add_volumes(&mut preview, record, &old_volumes, &plan);
     describe::add_state(&mut preview, record, &plan);
     preview.version = current_number(record);
     preview.warnings.splice(..0, warnings);
-    Ok(Prepared { definition, plan, preview, notes })
+    Ok(Prepared { definition, access, plan, preview, notes })
 }
 
 /// Selects the earlier images for an undo, or for a revert that undoes a restore.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stead_compose::access::Access;
 use stead_compose::convert::Domain;
 use stead_compose::project::Protocol;
 use stead_compose::reconstruct::is_reconstructed;
@@ -10,6 +11,7 @@ use stead_compose::{Project, stored};
 use stead_feature::{Store, fail};
 use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
+use stead_model::acl::{Capability, Permission};
 use stead_state::RowTable;
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::cpu_bound;
@@ -48,6 +50,14 @@ pub(crate) fn versions(session: &Session) -> NodeApiResult<Vec<Version>> {
     let record = Record::read(&session.store, &session.key)?;
     record.require_current()?;
     Ok(record.head.entries.iter().rev().map(|entry| entry.version.clone()).collect())
+}
+
+pub(crate) fn access(session: &Session, request: &FeatureRequest<'_>) -> NodeApiResult<Access> {
+    // Like the job's tags, the rules can contain password hashes.
+    if !request.allows(Permission::In(&session.key.namespace, &[Capability::ReadJob])) {
+        return Err(fail(ErrorKind::Denied, "Permission denied"));
+    }
+    Record::read(&session.store, &session.key)?.access()
 }
 
 pub(crate) fn view(session: &Session, request: &FeatureRequest<'_>) -> NodeApiResult<View> {

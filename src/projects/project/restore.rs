@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use stead_compose::access::Access;
 use stead_compose::convert::Options;
 use stead_compose::record::Definition;
 use stead_compose::stored;
@@ -15,7 +16,7 @@ use stead_feature::{Items, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::{Job, JobKey};
 use stead_plan::access;
-use stead_sys::error::ErrorKind;
+use stead_sys::error::{Error, ErrorKind};
 
 use crate::fingerprint::{fingerprint, matches};
 use crate::images::restore_step;
@@ -30,6 +31,9 @@ const CHUNK_BYTES: usize = 30 << 10;
 pub struct Saved {
     /// `None` in a backup of 0.2.0.
     definition: Option<Definition>,
+    /// The record of access. `None` stands for the rules of the definition's files.
+    #[serde(default)]
+    access: Option<Access>,
     describes_job: bool,
     note: String,
 }
@@ -39,14 +43,11 @@ impl Saved {
     pub fn find(job: &Job, variables: &BTreeMap<String, Items>, backup_id: &str) -> Option<Self> {
         // A damaged record must not prevent the restore of the data.
         let wanted = adopt::can_have_record(job).then(|| fingerprint(job))?;
-        let (definition, found) =
-            Record::decode(&job.key(), variables, &wanted).ok().flatten().unzip();
+        let decoded = Record::decode(&job.key(), variables, &wanted).ok().flatten();
+        let describes_job = decoded.as_ref().is_some_and(|it| matches(&it.1, &wanted));
+        let (definition, access) = decoded.map(|it| (it.0, it.2)).unzip();
         let note = format!("Restored from backup {backup_id}");
-        Some(Self {
-            definition,
-            describes_job: found.is_some_and(|it| matches(&it, &wanted)),
-            note,
-        })
+        Some(Self { definition, access: access.flatten(), describes_job, note })
     }
 
     /// Stores the definition below `prefix`. The job must have been restored.
@@ -93,7 +94,8 @@ pub async fn commit(
             .current()
             .is_some_and(|it| it.version.number > number && matches(&it.job, &restored));
         if let Some(definition) = saved.definition.as_ref().filter(|_| !is_added) {
-            record.append_as(definition, "stead", &saved.note, &restore_step(number)).await?;
+            let (access, step) = (saved.access.clone().unwrap_or_default(), restore_step(number));
+            record.append_as(definition, Some(&access), "stead", &saved.note, &step).await?;
         }
         let is_current = saved.definition.is_none()
             && record.current().is_some_and(|it| matches(&it.job, &restored));
@@ -104,31 +106,52 @@ pub async fn commit(
     store.delete(&marker).await
 }
 
-/// Gives a job from a backup, and its `saved` definition, today's access settings. Returns whether
-/// the job has changed.
+/// Gives a job from a backup, and its `saved` definition, today's access settings. For an app that is
+/// down or deleted, those are its last ones. Returns whether the job has changed.
 #[doc(hidden)]
-pub fn keep_access(store: &Store, job: &mut Job, saved: Option<&mut Saved>) -> bool {
+pub fn keep_access(store: &Store, job: &mut Job, saved: Option<&mut Saved>) -> NodeApiResult<bool> {
     let (key, before) = (job.key(), job.clone());
-    let record = Record::read(store, &key).ok().filter(|_| saved.is_some());
-    let today = record.and_then(|it| it.definition(it.current()?).ok());
-    let old = saved.and_then(|it| it.definition.as_mut());
-    let today = today.filter(|it| old.as_deref() != Some(it));
-    if let Some(current) = store.0.state().job(&key) {
-        access::keep(current, job);
+    let read = || {
+        let record = Record::read(store, &key)?;
+        let definition = record.entries().last().map(|it| record.definition(it)).transpose()?;
+        NodeApiResult::Ok((record.last_job()?, definition, record.last_access()?))
+    };
+    let stored = store.0.state().job(&key).map(|it| Job::clone(it));
+    let (last, today, record) = match saved.as_ref().map(|_| read()).transpose() {
+        Err(error) if stored.is_none() => {
+            let text = format!("failed to read the access settings of {}: {error}", key.id);
+            return Err(Error::conflict(text)
+                .hint("-old-access restores those of the backup")
+                .into());
+        }
+        // A damaged record must not prevent the restore of the data.
+        found => found.ok().flatten().unwrap_or_default(),
+    };
+    if let Some(current) = stored.or(last) {
+        access::keep(&current, job);
+        access::keep_labels(&current, job);
     } else if let Some(draft) = today.as_ref().and_then(|it| stored::draft(&key.id, it)) {
-        // After `down`, only the record has the settings.
+        // The record of 0.3.0 has no job.
         access::keep_routes(&draft, job);
     }
     let has_changed = *job != before;
-    if let Some(old) = old {
-        if let Some(today) = &today {
+    if let Some((Some(old), kept)) = saved.map(|it| (it.definition.as_mut(), &mut it.access)) {
+        let options = Options::of_job(job);
+        if let Some(today) = today.as_ref().filter(|it| *it != old) {
             access::keep_definition(today, old);
         }
-        if has_changed {
-            old.domains = Options::of_job(job).domains.iter().map(ToString::to_string).collect();
+        // After `down -volumes`, only the job has them.
+        if has_changed || record.is_forgotten {
+            old.domains = options.domains.iter().map(ToString::to_string).collect();
+        }
+        if record.is_forgotten {
+            old.public = options.public.iter().map(ToString::to_string).collect();
+        }
+        if today.is_some() {
+            *kept = crate::access::returning(&record, &key.id, old, None);
         }
     }
-    has_changed
+    Ok(has_changed)
 }
 
 /// Adds a version for a restore that has replaced only data, if `number` is still the current one.
@@ -147,7 +170,7 @@ pub async fn note(
     let Some((Ok(definition), old)) = entry.map(|it| (record.definition(it), it.clone())) else {
         return Ok(());
     };
-    record.append_as(&definition, "stead", cause, &restore_step(number)).await?;
+    record.append_as(&definition, None, "stead", cause, &restore_step(number)).await?;
     // A direct edit of the job or its variables must stay recognizable.
     if let Some(new) = record.head.entries.last_mut() {
         (new.job, new.variables) = (old.job, old.variables);

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use stead_compose::access::Access;
 use stead_compose::record::{Definition, Source, Version};
 use stead_feature::{Items, Store, Variables, api_error, fail, now};
 use stead_http::node_api::NodeApiResult;
@@ -58,6 +59,9 @@ pub struct Entry {
     /// `None` in a version of 0.3.0, and in one that no change has installed or replaced.
     #[serde(default)]
     pub(crate) images: Option<Blob>,
+    /// The record of access. `None` if that has only the rules of the files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) access: Option<Blob>,
     /// The step of an operation that has added it.
     #[serde(default)]
     pub(crate) step: String,
@@ -129,7 +133,7 @@ impl Head {
             .entries
             .iter()
             .chain(pending)
-            .flat_map(|it| it.blobs().into_iter().chain(&it.images));
+            .flat_map(|it| it.blobs().into_iter().chain(&it.images).chain(&it.access));
         let of_deletion = self.deletion.iter().filter_map(|it| it.volumes.as_ref());
         of_entries
             .chain(self.pending.iter().map(|it| &it.variables))
@@ -147,7 +151,7 @@ impl Head {
         let is_same = |it: &Entry| {
             let has_same_images = entry.images.is_none() || it.images == entry.images;
             matches(&it.job, &entry.job)
-                && it.blobs() == entry.blobs()
+                && (it.blobs(), &it.access) == (entry.blobs(), &entry.access)
                 && if entry.step.is_empty() { has_same_images } else { it.step == entry.step }
         };
         if !was_deleted && last.is_some_and(is_same) {
@@ -164,6 +168,9 @@ impl Head {
         number + 1
     }
 }
+
+/// A version with the fingerprint of its job and its record of access.
+type Decoded = (Definition, String, Option<Access>);
 
 /// The record of one project as it was read, which may have no version.
 pub struct Record {
@@ -218,12 +225,12 @@ impl Record {
     }
 
     /// Reads a copy of a project's variables, which are given by path. Returns the version of the job
-    /// with this fingerprint, or else the current one, and the fingerprint of that version.
+    /// with this fingerprint, or else the current one.
     pub(crate) fn decode(
         key: &JobKey,
         variables: &BTreeMap<String, Items>,
         job: &str,
-    ) -> NodeApiResult<Option<(Definition, String)>> {
+    ) -> NodeApiResult<Option<Decoded>> {
         let path = |name: &str| record_prefix(key) + name;
         if !variables.contains_key(&path(RECORD_HEAD)) {
             return Ok(None);
@@ -234,7 +241,8 @@ impl Record {
         let Some(entry) = entry else { return Ok(None) };
         let files = join(variables, &path(&entry.files.id))?;
         let rest = join(variables, &path(&entry.rest.id))?;
-        Ok(Some((Definition { files, ..rest }, entry.job.clone())))
+        let access = entry.access.as_ref().map(|it| join(variables, &path(&it.id))).transpose()?;
+        Ok(Some((Definition { files, ..rest }, entry.job.clone(), access)))
     }
 
     /// Returns the current version, unless the project is deleted or was never created.
@@ -260,19 +268,23 @@ impl Record {
         author: &str,
         note: &str,
     ) -> NodeApiResult<u64> {
-        self.append_as(definition, author, note, "").await
+        self.append_as(definition, None, author, note, "").await
     }
 
     /// Like [`Self::append`] for the `step` of an operation, which gets a version in any case.
     pub(crate) async fn append_as(
         &mut self,
         definition: &Definition,
+        access: Option<&Access>,
         author: &str,
         note: &str,
         step: &str,
     ) -> NodeApiResult<u64> {
         self.forget_orphan();
-        let entry = self.stage(definition, &variables::read(self)?, author, note).await?;
+        let mut entry = self.stage(definition, &variables::read(self)?, author, note).await?;
+        if let Some(access) = access {
+            entry.access = self.write_access(access).await?;
+        }
         self.commit(Entry { step: step.to_owned(), ..entry }).await
     }
 
@@ -316,7 +328,7 @@ impl Record {
         self.open(&blob.id)
     }
 
-    /// Writes the contents of a version, which [`Self::commit`] adds.
+    /// Writes the contents of a version, which [`Self::commit`] adds. It has today's record of access.
     pub(crate) async fn stage(
         &self,
         definition: &Definition,
@@ -330,6 +342,7 @@ impl Record {
             version: unnumbered(author, note),
             job: String::new(),
             images: None,
+            access: self.current().and_then(|it| it.access.clone()),
             step: String::new(),
             has_failed: false,
             files: self.write(json!(files), last.map(|it| &it.files)).await?,
@@ -449,6 +462,7 @@ mod tests {
                     rest: blob(),
                     variables: blob(),
                     images: None,
+                    access: Some(blob()),
                     step: format!("{number:045}"),
                     has_failed: false,
                 };

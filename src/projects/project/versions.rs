@@ -77,6 +77,7 @@ impl Record {
         let same = pairs.filter(|(old, new)| {
             new.step.is_empty()
                 && (&old.files, &old.rest, &old.images) == (&new.files, &new.rest, &new.images)
+                && old.access == new.access
         });
         same.map(|(_, new)| new.version.number).collect()
     }

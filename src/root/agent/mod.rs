@@ -48,7 +48,6 @@ pub mod recovery;
 mod region_name;
 mod reload;
 pub mod run;
-mod safe_defaults;
 mod self_info;
 mod shutdown_drain;
 mod ui;
@@ -60,6 +59,7 @@ pub use run::{ConfigReport, check, run};
 pub use stead_cli::registry_auth;
 pub use stead_config::Options;
 pub use stead_config::admin_socket::{admin_address, default_port_admin_address};
+use stead_config::safe_defaults;
 
 #[doc(hidden)]
 pub use crate::compat::agent::*;

@@ -1,7 +1,7 @@
 //! Resolves the part of the `ingress` block that [`Config`](crate::Config) has no field for.
 //! Pure: no I/O, clock or randomness.
 
-use stead_routes::extensions::{EntryOptions, ExtendedSettings, SettingsExtensions};
+use stead_routes::extensions::{EntryOptions, ExtendedSettings, SettingsExtensions, Written};
 
 use super::error::Result;
 use super::settings::Settings;
@@ -28,6 +28,7 @@ pub(super) fn resolve(
     ingress: &stead_routes::Settings,
 ) -> Result<SettingsExtensions> {
     let mut extensions = SettingsExtensions::default();
+    extensions.written = Some(Written(s.within("ingress")));
     extensions.protect_ports = s.flag("ingress.protect_ports");
     let labels = s.blocks("ingress.entry_point");
     for entry_point in &ingress.entry_points {

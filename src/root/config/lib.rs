@@ -45,10 +45,14 @@ mod private_paths;
 mod process;
 pub mod read;
 mod registries;
+#[doc(hidden)]
+pub mod safe_defaults;
 mod schema;
 mod search;
 pub mod server;
 mod settings;
+#[doc(hidden)]
+pub mod shared;
 mod syntax;
 mod task_limits;
 mod template;

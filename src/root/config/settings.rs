@@ -86,6 +86,14 @@ impl Settings {
         names.filter(|name| self.get(name) != other.get(name)).collect()
     }
 
+    /// Returns the settings in a top-level block, with their paths below it.
+    pub(super) fn within(&self, block: &str) -> Vec<(Vec<String>, Value)> {
+        let paths = self.paths.iter().filter(|path| path.len() > 1 && path[0] == block);
+        paths
+            .filter_map(|path| Some((path[1..].to_vec(), self.get(&path.join("."))?.clone())))
+            .collect()
+    }
+
     /// Like [`Self::get`], but also finds a value inside an object that an ancestor is set to.
     pub(super) fn nested(&self, path: &str) -> Option<Value> {
         self.get(path).cloned().or_else(|| {

@@ -85,6 +85,21 @@ pub struct SettingsExtensions {
     pub tls_options: BTreeMap<String, TlsOptions>,
     /// The hosts outside the cluster, by lower-case name.
     pub services: BTreeMap<String, external::Service>,
+    /// `None` if a program has built the settings. They then inherit nothing from the cluster.
+    #[doc(hidden)]
+    pub written: Option<Written>,
+}
+
+/// The settings in a host's files, by their path below `ingress`.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq)]
+pub struct Written(pub Vec<(Vec<String>, serde_json::Value)>);
+
+/// Hides the values, which include credentials.
+impl std::fmt::Debug for Written {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.0.iter().map(|it| it.0.join("."))).finish()
+    }
 }
 
 /// The settings that an entry point gives to all its routes.

@@ -1,5 +1,6 @@
 //! Changes of an app from every source, their rollback and their undo, on a real agent.
 
+mod access;
 mod each_write;
 mod risks;
 mod scenarios;

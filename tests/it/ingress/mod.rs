@@ -14,6 +14,7 @@ mod oracle;
 pub(crate) mod pebble;
 mod protection;
 mod proxy;
+mod shared;
 mod sleep;
 mod tls;
 mod udp;

@@ -7,6 +7,7 @@ use stead_api_client::v1;
 use stead_compose::calls;
 use stead_compose::record::Summary;
 use stead_model::container::{Container, Health, State};
+use stead_view::access::{AccessReport, Address, Audience};
 use stead_view::git::Deployment;
 use stead_view::status::CheckStatus;
 use stead_view::{IngressRoute, IngressStatus, JobReport};
@@ -27,7 +28,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The reports and routes of all apps.
 struct Cluster {
     reports: Vec<JobReport>,
-    ingress: IngressStatus,
+    ingress: AccessReport,
 }
 
 /// The current state of one app.
@@ -35,6 +36,7 @@ struct Status<'a> {
     summary: &'a Summary,
     containers: Vec<Container>,
     routes: Vec<&'a IngressRoute>,
+    access: Vec<&'a Address>,
     /// Faults in labels from which no route results.
     problems: Vec<&'a str>,
     /// The reason why a service has no node.
@@ -43,7 +45,7 @@ struct Status<'a> {
 
 impl Cluster {
     async fn read(client: &Client) -> Result<Self, Failure> {
-        let ingress = client.call(v1::ingress(), "Error reading the domains").await?.status;
+        let ingress = client.call(v1::ingress().read_as(), "Error reading the domains").await?;
         let reports = client.call(v1::job_reports(), CONTEXT).await?;
         Ok(Self { reports, ingress })
     }
@@ -59,11 +61,12 @@ impl Cluster {
         containers.retain(|it| !it.is_leaving);
         let report = self.reports.iter().find(|it| is_own(&it.namespace, &it.id));
         let groups = report.map(|it| &it.failed_tg_allocs).filter(|it| !it.is_empty());
-        let IngressStatus { routes, problems, .. } = &self.ingress;
+        let IngressStatus { routes, problems, .. } = &*self.ingress;
         let problems = problems.iter().filter(|it| is_own(&it.namespace, &it.job_id));
         let problems = problems.map(|it| it.message.as_str()).collect();
         let routes = routes.iter().filter(|it| is_own(&it.namespace, &it.job_id)).collect();
-        Ok(Status { summary, containers, routes, problems, unplaced: groups.map(unplaced) })
+        let access = self.ingress.of_job(&summary.namespace, &summary.name).collect();
+        Ok(Status { summary, containers, routes, access, problems, unplaced: groups.map(unplaced) })
     }
 }
 
@@ -104,10 +107,17 @@ impl Status<'_> {
         self.routes.iter().map(|it| it.address()).collect()
     }
 
+    /// Like [`Self::addresses`], with the ports and the clients of each.
+    fn described_addresses(&self) -> String {
+        let all = self.access.iter().map(|it| format!("{} ({})", it.address, it.audience.as_str()));
+        if self.access.is_empty() { self.addresses() } else { all.collect() }.join(", ")
+    }
+
     fn json(&self) -> Value {
         let mut json = json!(self.summary);
         json["Status"] = self.word().into();
         json["Addresses"] = self.addresses().into();
+        json["Access"] = json!(self.access);
         json["Containers"] = json!(self.containers);
         json
     }
@@ -123,12 +133,7 @@ pub(super) async fn list(client: &Client, format: &OutputFormat) -> Outcome {
             "*" => &format!("{} ({})", app.name, app.namespace),
             _ => &app.name,
         };
-        rows.push(row([
-            name,
-            it.word(),
-            &it.addresses().join(", "),
-            &describe_source(&app.source),
-        ]));
+        rows.push(row([name, it.word(), &it.described_addresses(), &describe_source(&app.source)]));
         all.push(it.json());
     }
     let none = "No app is installed. `stead app list` prints the catalog.";
@@ -147,7 +152,7 @@ pub(super) async fn one(app: &App<'_>, format: &OutputFormat) -> Outcome {
     let mut pairs = vec![
         ("Name", summary.name.clone()),
         ("Status", status.word().to_owned()),
-        ("Address", status.addresses().join(", ")),
+        ("Address", status.described_addresses()),
         ("Source", describe_source(&summary.source)),
         ("Version", summary.version.number.to_string()),
     ];
@@ -163,12 +168,6 @@ pub(super) async fn one(app: &App<'_>, format: &OutputFormat) -> Outcome {
     }
     output::line(format!("\n{}", table(&rows)));
     print_problems(app, &status).await;
-    if !cluster.ingress.enabled
-        && status.routes.is_empty()
-        && !app.view.definition.domains.is_empty()
-    {
-        warn("the ingress is off, so it serves no domain", "see `stead ingress status`");
-    }
     Ok(0)
 }
 
@@ -194,6 +193,10 @@ async fn print_problems(app: &App<'_>, status: &Status<'_>) {
         // The hint of an unavailable route leads to this command.
         let hint = if route.status == IngressRoute::UNAVAILABLE { "" } else { &route.hint };
         warn(&format!("{} is not served: {}", route.address(), route.explanation), hint);
+    }
+    let unserved = status.access.iter().filter(|it| it.audience == Audience::NotServed);
+    for it in unserved.filter(|_| status.routes.is_empty()) {
+        warn(&format!("{} is not served: {}", it.address, it.detail), "see `stead ingress status`");
     }
     if let Ok(Some(it)) = app.repository().await
         && (!it.problem.is_empty() || [Deployment::FAILED, Deployment::HELD].contains(&&*it.status))

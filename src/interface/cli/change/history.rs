@@ -125,7 +125,8 @@ fn describe(name: &str, plan: &Plan, target: &Event) -> String {
         ),
         None => ". Its data stays as it is.".to_owned(),
     };
-    let lines = if plan.preview.lines.is_empty() && plan.stores.is_empty() {
+    let lines = if plan.preview.lines.is_empty() && plan.stores.is_empty() && plan.access.is_empty()
+    {
         String::new()
     } else {
         describe_plan(name, plan) + "\n"

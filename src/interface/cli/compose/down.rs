@@ -183,7 +183,7 @@ async fn remove_record(args: &Args, record: Record<'_>) -> Result<(), Failure> {
     let forgets = view.as_ref().is_some_and(|it| args.forgets_exposure(it));
     let is_copy = |it: &&View| !is_only_copy(it) && (forgets || !is_exposed(&it.definition));
     let copied = view.as_ref().filter(is_copy).map(|it| it.summary.version.number);
-    let is_kept = match record.down(copied, forgets).await {
+    let is_kept = match record.down(copied, forgets || (args.volumes && copied.is_some())).await {
         Ok(applied) => applied.version != 0,
         // An agent before version 0.4.0 lacks the route, and answers 403 to most tokens. 400 is for a
         // job whose name no project can have.

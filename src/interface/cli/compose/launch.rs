@@ -220,14 +220,15 @@ pub(super) async fn submit<'a>(
     let record = Record { client: &client, job: &job };
     let proposal = |plan: &Plan| api::Request {
         edit: inputs.edit(project, plan, &choices),
-        derived: Some(plan.derived()),
+        derived: Some(inputs.derived(plan)),
         keeps_failure: launch.keeps_failure,
         wait_seconds: launch.timeout.map_or(0, |it| it.as_secs().try_into().unwrap_or(u32::MAX)),
         ..api::Request::default()
     };
     let known = inputs.last.as_ref().map(|it| &it.definition);
-    let api::Plan { risks, data, stores, .. } =
+    let api::Plan { risks, data, stores, access, .. } =
         review(launch, files, &plan, record, &proposal(&plan), known).await?;
+    inputs.access_notes.iter().flatten().for_each(|it| output::note(format!("  {it}")));
     if files.is_dry_run() {
         return Ok(None);
     }
@@ -247,9 +248,8 @@ pub(super) async fn submit<'a>(
         resources::missing_volumes(&client, &job, project, &plan).await.unwrap_or_default();
     let (eval_id, started) =
         Box::pin(apply(record, &plan, api::Request { consent, ..proposal(&plan) }, &risks)).await?;
-    if let Some(started) = started.as_ref().filter(|_| stores.is_empty() && !launch.is_quiet) {
-        print_stores(&started.plan);
-    }
+    let is_unsaid = stores.is_empty() && access.is_empty() && !launch.is_quiet;
+    started.iter().filter(|_| is_unsaid).for_each(|it| print_effects(&it.plan));
     record_files(&client, &job, project, &inputs.paths).await;
     cleared?;
     if choices.orphans == Orphans::Remove {
@@ -513,12 +513,15 @@ fn print_changes(plan: &Plan, reviewed: &api::Plan) {
     for note in plan.notes() {
         output::note(format!("  {note}"));
     }
-    print_stores(reviewed);
+    print_effects(reviewed);
 }
 
-fn print_stores(plan: &api::Plan) {
+fn print_effects(plan: &api::Plan) {
     for store in &plan.stores {
         output::note(format!("  {}: {}", store.name, store.describe()));
+    }
+    for it in plan.access.iter().filter(|it| it.is_changed()) {
+        output::note(format!("  {}  {}", it.after.address, it.describe()));
     }
 }
 

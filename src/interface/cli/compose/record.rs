@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use stead_compose::convert::Options;
-use stead_compose::deploy::{Choices, Exposure, Plan};
+use stead_compose::deploy::{Choices, Derived, Exposure, Plan};
 use stead_compose::reconstruct::is_reconstructed;
 use stead_compose::record::{Definition, Edit, Settings, Source, View};
 use stead_compose::{Loaded, Project, stored};
@@ -32,6 +32,8 @@ pub(super) struct Inputs {
     definition: Definition,
     /// The stored project.
     pub(super) last: Option<View>,
+    /// The rules of access that differ from the files. `None` if the agent has sent no record.
+    pub(super) access_notes: Option<Vec<String>>,
 }
 
 impl ProjectArgs {
@@ -86,7 +88,22 @@ pub(super) async fn load(
         loaded = stored::load(&job.id, &definition).map_err(|it| project::rejected(&it))?;
         loaded.project.files = names;
     }
-    Ok((loaded, Inputs { paths, files, definition, last }))
+    let mut inputs = Inputs { paths, files, definition, last, access_notes: None };
+    let record = Record { client: &connection.client(), job: &job };
+    if let Some(last) = &inputs.last
+        && let Some(today) = record.access().await?
+    {
+        let domains = &last.definition.domains;
+        let domains = domains.iter().filter_map(|it| it.parse().ok()).collect();
+        let mut options = Options { domains, ..Options::default() };
+        // The plan reports an invalid flag.
+        drop(launch.exposure.apply(&loaded.project, &mut options));
+        let domains: Vec<_> = options.domains.iter().map(ToString::to_string).collect();
+        let access = today.follow(&loaded.project, &domains);
+        access.apply(&mut loaded.project);
+        inputs.access_notes = Some(access.notes());
+    }
+    Ok((loaded, inputs))
 }
 
 impl Inputs {
@@ -147,6 +164,12 @@ impl Inputs {
         }
         Err(Failure::new("Nothing was changed")
             .hint("pass `-p NAME` for a separate project, or -take-over to run this one from here"))
+    }
+
+    pub(super) fn derived(&self, plan: &Plan) -> Derived {
+        let mut derived = plan.derived();
+        derived.follows_access = self.access_notes.is_some();
+        derived
     }
 
     /// Returns the edit that stores the inputs of `plan`.

@@ -1,6 +1,7 @@
 //! `ingress status`: the routes, their backends and certificates, and the nodes' proxies.
 
 use stead_api_client::v1;
+use stead_view::access::AccessReport;
 use stead_view::{IngressCertificate, IngressNode, IngressReport, IngressRoute, IngressStatus};
 
 use crate::connection::Connection;
@@ -44,7 +45,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
     {
         return Err(Failure::new(format!("No route, host, job or service named {name:?} found")));
     }
-    args.format.print(status, |report: IngressReport| {
+    args.format.print(status, |AccessReport { report, settings_source, .. }| {
         let status = &report.status;
         if !status.enabled {
             return DISABLED.to_owned();
@@ -57,6 +58,10 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
         let routes = if args.name.is_some() { &[] } else { status.routes.as_slice() };
         sections.push(problems(routes, status));
         sections.push(nodes_table(&status.nodes));
+        if status.nodes.len() > 1 && !settings_source.is_empty() {
+            sections
+                .push(format!("The other hosts get the `ingress` settings of {settings_source}."));
+        }
         sections.retain(|section| !section.is_empty());
         sections.join("\n\n")
     })

@@ -2,6 +2,7 @@
 
 use serde::de::DeserializeOwned;
 use stead_api_client::Route;
+use stead_compose::access::Access;
 use stead_compose::calls::{self, Adapter};
 use stead_compose::deploy::ApiError;
 use stead_compose::record::{Applied, Edit, Preview, View};
@@ -42,6 +43,14 @@ impl Record<'_> {
         }
         match found {
             Err(error) if matches!(error.status, Some(403..=405)) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// Returns the record of access, or `None` from an agent of 0.4.0 or earlier.
+    pub(crate) async fn access(self) -> Result<Option<Access>, ApiError> {
+        match self.job.at(calls::project_access).send(&Adapter(self.client)).await {
+            Err(error) if matches!(error.status, Some(400 | 403..=405)) => Ok(None),
             found => found.map(Some),
         }
     }

@@ -68,6 +68,7 @@ pub(super) async fn save(record: Record<'_>, edit: Edit, flags: &Flags) -> Outco
         json["Restarts"] = json!(plan.restarts);
         json["Notes"] = json!(plan.notes);
         json["Stores"] = json!(plan.stores);
+        json["Access"] = json!(plan.access);
         return show::print(
             format,
             &json,
@@ -196,6 +197,9 @@ pub(crate) fn describe(name: &str, plan: &Plan) -> String {
     let names = data.iter().filter(|_| target.is_none() && stores.is_empty());
     let copies = (stores.iter().map(|it| row(["", "data", &it.name, &it.describe()])))
         .chain(names.map(|it| row(["", "data", it, "snapshot"])));
+    let changed = plan.access.iter().filter(|it| it.is_changed());
+    let copies =
+        copies.chain(changed.map(|it| row(["", "access", &it.after.address, &it.describe()])));
     let node = preview.node_name.as_ref().map(|it| format!(" on node {it}")).unwrap_or_default();
     let text = format!("App \"{name}\"{node}\n{}", table(&rows.chain(copies).collect::<Vec<_>>()));
     notes.iter().fold(text, |text, note| text + "\n  " + note)

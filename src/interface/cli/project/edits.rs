@@ -27,8 +27,8 @@ pub(crate) struct Env {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Domains {
-    /// Domains to add
-    #[arg(value_name = "SERVICE[:PORT]=HOST")]
+    /// Domains to add; a bare host name leads to the service that already has a domain
+    #[arg(value_name = "[SERVICE[:PORT]=]HOST", value_parser = domain)]
     added: Vec<Domain>,
     /// Host name to remove; repeatable
     #[arg(long, value_name = "HOST")]
@@ -83,8 +83,23 @@ pub(super) async fn env(record: Record<'_>, args: Env, connection: &Connection) 
     change::save(record, edit, &args.flags).await
 }
 
-pub(super) async fn domains(record: Record<'_>, args: Domains) -> Outcome {
+/// Parses a domain. Its service is empty if `text` names none.
+fn domain(text: &str) -> Result<Domain, String> {
+    if text.contains('=') {
+        return text.parse();
+    }
+    Ok(Domain { service: String::new(), ..format!("service={text}").parse()? })
+}
+
+pub(super) async fn domains(record: Record<'_>, mut args: Domains) -> Outcome {
     let view = record.view(&[]).await?;
+    for added in args.added.iter_mut().filter(|it| it.service.is_empty()) {
+        let Some(Domain { service, port, .. }) = view.usual_destination() else {
+            return Err(Failure::new(format!("Several services could serve {}", added.host))
+                .hint(format!("write SERVICE={}", added.host)));
+        };
+        (added.service, added.port) = (service, port);
+    }
     let mut all = view.definition.domains;
     if args.added.is_empty() && args.remove.is_empty() {
         return show::print(

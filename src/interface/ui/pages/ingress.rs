@@ -5,6 +5,7 @@ use std::time::Duration;
 use maud::{Markup, html};
 use stead_api_client::v1;
 use stead_sys::sort::Order as _;
+use stead_view::access::{AccessReport, Address, Audience};
 use stead_view::status::CertificateStatus;
 use stead_view::{
     IngressAddress, IngressCertificate, IngressNode, IngressReport, IngressRoute, IngressStatus,
@@ -32,9 +33,20 @@ const EXAMPLE: &str =
     "service {\n  name = \"web\"\n  port = \"http\"\n  tags = [\"ingress=app.example.com\"]\n}";
 
 /// Returns the routes for their URLs, of all jobs if `job` is empty. Returns none after a failure.
-pub(super) async fn routes(cx: &Context, namespace: &str, job: &str) -> IngressStatus {
+pub(super) async fn routes(cx: &Context, namespace: &str, job: &str) -> AccessReport {
     let fields = [("namespace", namespace), ("job", job), ("brief", "true")];
     cx.api.unwatched().call(v1::ingress().given(&fields).read_as()).await.unwrap_or_default()
+}
+
+/// Returns the badge for the clients of an address.
+pub(super) fn audience(address: &Address) -> Markup {
+    let tone = match address.audience {
+        Audience::Login | Audience::Private => Tone::Good,
+        Audience::Public | Audience::Unknown => Tone::Neutral,
+        Audience::NotServed => Tone::Warning,
+    };
+    let label = format::capitalize(address.audience.as_str());
+    html! { span title=(format::capitalize(&address.detail)) { (badge(tone, &label)) } }
 }
 
 /// Returns the page of one route.

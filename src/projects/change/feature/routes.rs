@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use stead_compose::access::Login;
 use stead_feature::{Route, decode, fail, respond, routes};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse, Resource};
 use stead_http::node_api::NodeApiResult;
@@ -35,7 +36,9 @@ fn session(cx: &Changes, request: FeatureRequest<'_>) -> NodeApiResult<Session> 
 
 fn body(request: FeatureRequest<'_>) -> NodeApiResult<Request> {
     if is_released(request) {
-        return Ok(Request { edit: decode(request.body)?, ..Request::default() });
+        let login =
+            (request.param("login") == "true").then_some(Login { service: None, is_on: true });
+        return Ok(Request { edit: decode(request.body)?, login, ..Request::default() });
     }
     decode(request.body)
 }

@@ -98,14 +98,14 @@ impl Header {
     }
 }
 
-/// Keeps the login of an installed app whose Compose file was replaced by one without the key.
-/// Adds the logins of a project from git, whose files each commit replaces.
+/// Reads the values in which 0.4.0 and earlier have stored the logins of an app from the catalog or
+/// from git.
 pub(crate) fn keep_login(project: &mut Project, definition: &Definition) {
     if matches!(definition.source, Source::Catalog { .. })
         && let Some(value) = definition.values.0.get(LOGIN_VALUE)
-        && let Some(service) = project.services.first()
     {
-        let login = Extension { location: service.location.clone(), value: value.as_str().into() };
+        let login =
+            Extension { location: crate::Location::default(), value: value.as_str().into() };
         project.extensions.entry(LOGIN_KEY.to_owned()).or_insert(login);
     }
     let is_git = matches!(definition.source, Source::Git { .. });

@@ -12,6 +12,7 @@ mod cgroup;
 mod container;
 mod files;
 mod group;
+mod guards;
 mod hcl;
 pub(crate) mod isolation;
 mod lifecycle;
@@ -21,7 +22,7 @@ pub(crate) mod network;
 mod options;
 mod output;
 mod ports;
-mod routes;
+pub(crate) mod routes;
 mod services;
 #[doc(hidden)]
 pub mod socket;
@@ -29,6 +30,7 @@ mod task;
 pub(crate) mod user_namespace;
 mod values;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub(crate) use maintenance::HOLD_RISKS;
@@ -67,7 +69,7 @@ pub(crate) fn convert_hiding(
     hides: &dyn Fn(&str) -> bool,
 ) -> Result<Conversion, Vec<Diagnostic>> {
     let out = Conversion { job_id: project.name.clone(), ..Conversion::default() };
-    let mut cx = Context { project, options, hides, out };
+    let mut cx = Context { project, options, hides, out, covered: BTreeSet::new() };
     cx.check_options();
     isolation::report(&mut cx);
     addresses::report(&mut cx);
@@ -76,6 +78,7 @@ pub(crate) fn convert_hiding(
         job.push(block);
     }
     ports::report(&mut cx);
+    guards::report(&mut cx);
     let mut out = cx.out;
     out.diagnostics.sort();
     out.diagnostics.dedup();
@@ -92,6 +95,8 @@ struct Context<'a> {
     options: &'a Options,
     hides: &'a dyn Fn(&str) -> bool,
     out: Conversion,
+    /// The services to which a route may lead.
+    covered: BTreeSet<String>,
 }
 
 impl Context<'_> {

@@ -51,6 +51,12 @@ pub(crate) fn owner<'a>(project: &'a Project, service: &'a Service) -> Option<&'
     None
 }
 
+/// Returns the other services in the network of the service `name`.
+pub(crate) fn guests<'a>(project: &'a Project, name: &'a str) -> impl Iterator<Item = &'a Service> {
+    let is_guest = move |it: &&Service| owner(project, it).is_some_and(|it| it.name == name);
+    project.services.iter().filter(move |it| it.name != name).filter(is_guest)
+}
+
 /// Returns the networks of a group for its `meta`, or `None` if it is only in the default one.
 pub(super) fn networks(cx: &mut Context<'_>, service: &Service) -> Option<String> {
     let known = service.networks.keys().filter_map(|key| cx.project.networks.get(key));

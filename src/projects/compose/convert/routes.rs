@@ -11,14 +11,14 @@ use super::values::require_plain;
 use super::{Context, Domain, Options};
 use crate::catalog::LOGIN_KEY;
 use crate::load::UNREAD_RESTRICTION;
-use crate::project::{Protocol, Service, Text};
+use crate::project::{Extension, Project, Protocol, Service, Text};
 
 /// Common HTTP ports, in order of preference.
 const HTTP_PORTS: [u16; 7] = [80, 8080, 3000, 8000, 5000, 9000, 8081];
 const HTTPS_PORTS: [u16; 3] = [443, 8443, 9443];
 const PORT_SUFFIX: &str = ".loadbalancer.server.port";
 /// Labels that become tags of all routes of their service.
-pub(super) const OPTION_LABELS: [&str; 5] = [
+pub(crate) const OPTION_LABELS: [&str; 5] = [
     "ingress.client_cert",
     "ingress.keep_slashes",
     "ingress.login",
@@ -39,7 +39,7 @@ pub(super) struct Route {
 }
 
 /// Whether a label is one of Traefik's.
-pub(super) fn is_traefik_label(key: &str) -> bool {
+pub(crate) fn is_traefik_label(key: &str) -> bool {
     key.get(..8).is_some_and(|start| start.eq_ignore_ascii_case("traefik."))
 }
 
@@ -87,7 +87,7 @@ fn traefik_labels(service: &Service) -> Vec<Label<'_>> {
 }
 
 /// Whether Traefik's labels become tags, which show their values.
-pub(super) fn has_traefik_tags(service: &Service) -> bool {
+pub(crate) fn has_traefik_tags(service: &Service) -> bool {
     !traefik_labels(service).is_empty()
 }
 
@@ -177,14 +177,18 @@ pub(super) fn convert(
         let message = format!("the routes of `{}` would lack this restriction", service.name);
         cx.error(&key.location, message, &format!("write `{LOGIN_KEY}: true`, or remove the key"));
     }
-    let mut tags = if routes.is_empty() { Vec::new() } else { option_tags(cx, service) };
-    tags.extend(login_tag(cx, service));
-    for tag in tags {
-        for route in routes.values_mut() {
-            route.tags.push(tag.as_str().into());
-        }
-    }
+    add_guards(cx, service, &mut routes);
     routes
+}
+
+fn add_guards(cx: &mut Context<'_>, service: &Service, routes: &mut BTreeMap<u16, Route>) {
+    let mut own = if routes.is_empty() { Vec::new() } else { option_tags(cx, service) };
+    own.extend(login_tag(cx, service));
+    for (port, route) in routes {
+        cx.covered.insert(service.name.clone());
+        let tags = super::guards::of_route(cx, service, *port, &own);
+        route.tags.extend(tags.into_iter().map(Value::from));
+    }
 }
 
 /// Returns Traefik's labels for a domain whose port has no router, if they may restrict access. They
@@ -206,7 +210,7 @@ fn disabled_tags(cx: &mut Context<'_>, service: &Service) -> Vec<String> {
 
 /// Returns the tags for [`OPTION_LABELS`], and for misspelled restrictions, with which the ingress
 /// refuses the routes. Other labels below `ingress` may belong to other programs.
-fn option_tags(cx: &mut Context<'_>, service: &Service) -> Vec<String> {
+pub(super) fn option_tags(cx: &mut Context<'_>, service: &Service) -> Vec<String> {
     let mut tags = Vec::new();
     let hint = format!("use `{}`, or the key `{LOGIN_KEY}`", OPTION_LABELS.join("`, `"));
     for (key, text) in service.labels.iter().chain(&service.deploy.labels) {
@@ -229,18 +233,19 @@ fn option_tags(cx: &mut Context<'_>, service: &Service) -> Vec<String> {
     tags
 }
 
-/// Returns the tag for the `x-stead-login` of a service, or else of its project, unless the service
-/// names policies in a label.
-fn login_tag(cx: &mut Context<'_>, service: &Service) -> Option<String> {
-    let project = cx.project;
+/// Returns the `x-stead-login` of a service, or else of its project, unless the service names
+/// policies in a label.
+pub(crate) fn login_key<'a>(project: &'a Project, service: &'a Service) -> Option<&'a Extension> {
     let has_label = service
         .labels
         .get("ingress.login")
         .is_some_and(|it| !matches!(it.as_str(), "" | "true" | "false"));
-    let key = service
-        .extensions
-        .get(LOGIN_KEY)
-        .or_else(|| project.extensions.get(LOGIN_KEY).filter(|_| !has_label))?;
+    let of_project = || project.extensions.get(LOGIN_KEY).filter(|_| !has_label);
+    service.extensions.get(LOGIN_KEY).or_else(of_project)
+}
+
+pub(super) fn login_tag(cx: &mut Context<'_>, service: &Service) -> Option<String> {
+    let key = login_key(cx.project, service)?;
     let value = key.value.as_str().unwrap_or_default();
     let is_name = |name: &str| {
         !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_:".contains(c))

@@ -15,6 +15,8 @@ use stead_model::Items;
 pub struct Derived {
     /// The body of `PUT /v1/jobs`.
     pub registration: Value,
+    /// Whether the job follows the project's record of access. The CLI of 0.4.0 ignores that.
+    pub follows_access: bool,
     /// The modify index and the new items of each changed variable, by path. `None` deletes it.
     pub variables: BTreeMap<String, (u64, Option<Items>)>,
 }

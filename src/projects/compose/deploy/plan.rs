@@ -433,7 +433,8 @@ impl Plan {
         let write = |Write { path, old, new }: &Write| {
             (path.clone(), (old.as_ref().map_or(0, |it| it.index), new.clone()))
         };
-        super::Derived { registration, variables: self.writes.iter().map(write).collect() }
+        let variables = self.writes.iter().map(write).collect();
+        super::Derived { registration, variables, follows_access: false }
     }
 
     /// Whether a variable is written or deleted.

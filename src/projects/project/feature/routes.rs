@@ -8,8 +8,8 @@ use stead_feature::{Route, fail, respond, routes};
 use stead_http::feature_api::{FeatureRequest, FeatureResponse};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::Capability::{
-    AllocLifecycle, DeregisterJob, HostVolumeDelete, HostVolumeWrite, ListJobs, PurgeJob, ReadJob,
-    RevertJob, SubmitJob,
+    AllocLifecycle, DeregisterJob, HostVolumeDelete, HostVolumeWrite, ListJobs, PlanJob, PurgeJob,
+    ReadJob, RegisterJob, RevertJob, SubmitJob,
 };
 use stead_model::acl::Permission;
 use stead_sys::error::ErrorKind;
@@ -24,6 +24,8 @@ pub(crate) const ALL: &[Route<Projects>] = routes! { |cx: Projects, r|
         => respond(&user_namespace::support(&cx.cx.store()?.0.state(), r.param("node")));
     Get "project/*/versions", Namespace(&[ReadJob]), State
         => respond(&read::versions(&Session::new(cx, &r)?)?);
+    Get "project/*/access", Namespace(&[SubmitJob, RegisterJob, PlanJob]), State
+        => respond(&read::access(&Session::new(cx, &r)?, &r)?);
     Put "project/*/stop", Namespace(&[SubmitJob, PurgeJob, DeregisterJob]), Leader
         => change(cx, r, Change::Stop).await;
     Put "project/*/start", Namespace(&[SubmitJob, RevertJob]), Leader

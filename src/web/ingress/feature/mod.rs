@@ -11,6 +11,7 @@
 //! - `leader` runs the cluster-wide work, and `node` drives the node's proxy.
 //! - `drain` makes allocations wait for the proxies, and `report` collects the nodes' state.
 //! - `protection` closes the ports through which clients would bypass a route.
+//! - `shared` keeps the settings in the cluster.
 //! - `sleep` stops idle apps, and wakes them for the proxies.
 //! - `address` keeps DNS names and floating IPs on a healthy node.
 //!
@@ -25,6 +26,7 @@ mod node;
 mod protection;
 mod report;
 mod routes;
+mod shared;
 mod sleep;
 
 use std::ops::Deref;
@@ -61,8 +63,9 @@ pub const DIR: &str = "ingress";
 #[derive(Debug)]
 pub struct Ingress {
     cx: Arc<Context>,
-    /// The `ingress` block, which a reload replaces.
+    /// The `ingress` block with the cluster's settings. A reload replaces it.
     settings: watch::Receiver<Arc<ExtendedSettings>>,
+    shared: Arc<shared::Shared>,
     proxy: Proxy,
     logins: Logins,
     names: controller::Names,
@@ -95,13 +98,15 @@ impl Feature for Ingress {
     }
 
     fn node_methods(self: Arc<Self>) -> Vec<NodeMethod> {
-        let mut methods = feed::rpc::methods(&self.cx, self.settings.clone());
+        let mut methods = feed::rpc::methods(&self.cx, &self.shared);
         methods.push(sleep::method(&self));
         methods
     }
 
     /// Starts the controller if the agent has a client, and the leader's work if it has a server.
     fn start(self: Arc<Self>) {
+        let ingress = Arc::clone(&self);
+        self.spawn("ingress settings", async move { ingress.share_settings().await });
         if let Some(node) = self.node.clone() {
             node.report_lookups(Arc::<Self>::downgrade(&self));
             let (ingress, client) = (Arc::clone(&self), node.clone());
@@ -152,6 +157,10 @@ impl Feature for Ingress {
         found
     }
 
+    fn addresses(&self, job: &Job) -> Vec<stead_view::access::Address> {
+        self.addresses_with(job)
+    }
+
     fn refusal(&self, job: &Job) -> Option<String> {
         self.port_refusal(job)
     }
@@ -168,9 +177,11 @@ impl Ingress {
         logins: Logins,
         alerts: &Arc<Alerts>,
     ) -> Self {
+        let shared = Arc::new(shared::Shared::new(settings));
         Self {
             cx: Arc::clone(cx),
-            settings,
+            settings: shared.subscribe(),
+            shared,
             proxy: Proxy::new(cx.config.data_dir.join(DIR), "/proc/self/exe"),
             logins,
             names: controller::Names::default(),
@@ -186,7 +197,7 @@ impl Ingress {
     }
 
     fn settings(&self) -> Arc<ExtendedSettings> {
-        Arc::clone(&self.settings.borrow())
+        self.shared.current()
     }
 }
 

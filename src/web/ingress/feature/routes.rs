@@ -1,6 +1,7 @@
 //! `/v1/ingress/…` and `/v1/client/ingress…`.
 
 use serde_json::json;
+use stead_feature::feed::caller;
 use stead_feature::{Route, decode, respond, routes};
 use stead_model::acl::Capability::{AllocLifecycle, SubmitJob};
 use stead_model::acl::Level::{Read, Write};
@@ -30,6 +31,8 @@ pub(super) const ALL: &[Route<Ingress>] = routes! { |it: Ingress, r|
         => respond(&address::api::delete(it, r.param("name")).await?);
     Put "client/ingress/addresses", Management, Node
         => respond(&address::node::report(it, decode(r.body)?).await?);
+    Put "node-call/ingress/settings", Management, Leader
+        => respond(&it.receive_settings(&caller(&r), &decode(r.body)?).await?);
     Put "ingress/drain", Management, Agent => {
         it.drain(&decode(r.body)?).await;
         respond(&json!({}))

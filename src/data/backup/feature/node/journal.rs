@@ -53,6 +53,7 @@ pub(super) enum Step {
 /// One volume of an operation.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent properties")]
 pub(super) struct Entry {
     /// The volume's path, without symlinks.
     pub path: PathBuf,

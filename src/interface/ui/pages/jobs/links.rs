@@ -2,8 +2,13 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+use maud::{Markup, html};
 use stead_sys::sort::Order as _;
-use stead_view::{IngressStatus, JobReport};
+use stead_view::JobReport;
+use stead_view::access::{AccessReport, Audience};
+
+use crate::html::{external_link, format};
+use crate::pages::ingress::audience;
 
 const MAX_LINKS: usize = 12;
 
@@ -21,11 +26,13 @@ pub(crate) fn links(job: &JobReport) -> Vec<Link> {
 
 /// Like [`links`], with only the addresses that are served. The job's routes in `ingress` replace
 /// those derived from Traefik's tags, which lack the entry point's port.
-pub(crate) fn with_ingress(job: &JobReport, ingress: &IngressStatus) -> Vec<Link> {
+pub(crate) fn with_ingress(job: &JobReport, ingress: &AccessReport) -> Vec<Link> {
     let own =
         || ingress.routes.iter().filter(|it| it.namespace == job.namespace && it.job_id == job.id);
     // Another proxy may serve the tags, once the version that has them runs.
-    if own().next().is_none() && job.count("running") > job.outdated {
+    let mut access = ingress.of_job(&job.namespace, &job.id);
+    let is_ignored = access.any(|it| it.audience == Audience::NotServed);
+    if own().next().is_none() && !is_ignored && job.count("running") > job.outdated {
         return links(job);
     }
     let served = own().filter(|route| route.is_ready()).flat_map(|route| &route.urls).map(|url| {
@@ -33,6 +40,24 @@ pub(crate) fn with_ingress(job: &JobReport, ingress: &IngressStatus) -> Vec<Link
         Link { label: label.to_owned(), url: url.clone() }
     });
     with_written(job, served.collect())
+}
+
+/// Shows the first `limit` addresses of a job, each with its clients. One that is not served has no link.
+pub(crate) fn render(job: &JobReport, ingress: &AccessReport, limit: usize) -> Vec<Markup> {
+    let access = || ingress.of_job(&job.namespace, &job.id);
+    let shown = |link: Link| {
+        let own = access()
+            .filter(|it| it.address.trim_end_matches('/') == link.url.trim_end_matches('/'));
+        html! {
+            (external_link(&link.url, &format::truncate(&link.label, 80)))
+            @if let Some(widest) = own.max_by_key(|it| it.audience) { " " (audience(widest)) }
+        }
+    };
+    let unserved = access().filter(|it| it.audience == Audience::NotServed).map(|it| {
+        let name = it.address.split_once("://").map_or(it.address.as_str(), |(_, rest)| rest);
+        html! { span.muted { (format::truncate(name, 80)) } " " (audience(it)) }
+    });
+    with_ingress(job, ingress).into_iter().map(shown).chain(unserved).take(limit).collect()
 }
 
 fn with_written(job: &JobReport, mut links: Vec<Link>) -> Vec<Link> {
@@ -128,13 +153,14 @@ mod tests {
     #[test]
     fn only_a_served_route_has_a_link() {
         let mut job = job(&["a.rule=Host(`a.example`)"]);
-        assert!(with_ingress(&job, &IngressStatus::default()).is_empty());
+        assert!(with_ingress(&job, &AccessReport::default()).is_empty());
         job.counts.insert("running".to_owned(), 1);
-        assert_eq!(with_ingress(&job, &IngressStatus::default()).len(), 1);
+        assert_eq!(with_ingress(&job, &AccessReport::default()).len(), 1);
         for (status, count) in [("ready", 1), ("sleeping", 1), ("unavailable", 0), ("failed", 0)] {
             let (status, urls) = (status.to_owned(), vec!["https://a.example".to_owned()]);
             let routes = vec![IngressRoute { status, urls, ..IngressRoute::default() }];
-            let ingress = IngressStatus { routes, ..IngressStatus::default() };
+            let mut ingress = AccessReport::default();
+            ingress.report.status.routes = routes;
             assert_eq!(with_ingress(&job, &ingress).len(), count);
         }
     }

@@ -16,9 +16,7 @@ use super::{deployments, groups, health, links, problem, runs};
 use crate::context::Context;
 use crate::error::Result;
 use crate::graph::{self, Subject};
-use crate::html::{
-    Icon, Page, Tone, card, card_with, empty, external_link, facts, format, notice, segments,
-};
+use crate::html::{Icon, Page, Tone, card, card_with, empty, facts, format, notice, segments};
 use crate::link;
 use crate::pages::allocations::addresses::{Address, Addresses};
 use crate::pages::allocations::{self, Within};
@@ -166,14 +164,14 @@ pub(crate) async fn addresses(cx: &Context, assessed: &Assessed, allocs: &[Alloc
         }
     }
     let routes = ingress::routes(cx, &assessed.job.namespace, &assessed.job.id).await;
-    let links = links::with_ingress(&assessed.job, &routes);
+    let links = links::render(&assessed.job, &routes, usize::MAX);
     if ports.is_empty() && links.is_empty() {
         return Markup::default();
     }
     let body = html! {
         ul.rows {
             @if !links.is_empty() {
-                li.job-links { @for link in &links { div { (external_link(&link.url, &format::truncate(&link.label, 80))) } } }
+                li.job-links { @for link in &links { div { (link) } } }
             }
             @for instances in ports.values().take(MAX_ADDRESSES) { li { (port(instances)) } }
             @if ports.len() > MAX_ADDRESSES {

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::{Markup, html};
 use stead_api_client::v1;
 use stead_sys::sort::Order as _;
+use stead_view::access::AccessReport;
 use stead_view::status::JobStatus;
-use stead_view::{Allocation, IngressStatus, JobReport};
+use stead_view::{Allocation, JobReport};
 
 use crate::context::Context;
 use crate::graph::{self, Recent, Trend};
-use crate::html::{Tone, external_link, format, table};
+use crate::html::{Tone, format, table};
 use crate::pages::allocations::addresses::{Address, Addresses};
 use crate::pages::jobs::report::Assessed;
 use crate::pages::jobs::{links, runs, schedule};
@@ -26,7 +27,7 @@ const MAX_ROWS: usize = 10;
 pub(super) async fn cards(
     cx: &Context,
     jobs: &[Assessed],
-    routes: &IngressStatus,
+    routes: &AccessReport,
     recent: &Recent,
 ) -> Markup {
     let mut apps: Vec<&Assessed> = jobs.iter().filter(|one| !one.job.is_batch()).collect();
@@ -79,7 +80,7 @@ fn card(
     one: &Assessed,
     image: &str,
     ports: &[Address],
-    routes: &IngressStatus,
+    routes: &AccessReport,
     recent: &Recent,
     core_mhz: Option<f64>,
 ) -> Markup {
@@ -87,7 +88,7 @@ fn card(
     let links = if one.health.tone == Tone::Neutral {
         Vec::new()
     } else {
-        links::with_ingress(job, routes)
+        links::render(job, routes, MAX_ADDRESSES)
     };
     let usage = recent.job(&job.namespace, &job.id).filter(|it| it.memory.latest.is_some());
     let figure = |label: &str, trend: &Trend, text: Option<String>| {
@@ -111,7 +112,7 @@ fn card(
             .app-addresses {
                 @if !links.is_empty() {
                     .app-links {
-                        @for link in links.iter().take(MAX_ADDRESSES) { (external_link(&link.url, &format::truncate(&link.label, 60))) }
+                        @for link in &links { span { (link) } }
                     }
                 }
                 @for port in ports.iter().take(MAX_ADDRESSES) { (port.line()) }

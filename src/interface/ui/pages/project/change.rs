@@ -9,6 +9,7 @@
 use maud::{Markup, html};
 use serde_json::json;
 use stead_api_client::Call;
+use stead_compose::access::Login;
 use stead_compose::record::{Definition, Edit, Summary, View};
 use stead_plan::api::{self, Plan, Progress, Request, Status};
 use stead_plan::risk::Consent;
@@ -47,8 +48,13 @@ pub(crate) fn dialog() -> Markup {
 
 impl Change<'_> {
     pub(super) async fn submit(self, cx: &Context) -> Result<Outcome> {
+        self.submit_with(cx, None).await
+    }
+
+    /// Like [`Self::submit`], and also switches a login.
+    pub(super) async fn submit_with(self, cx: &Context, login: Option<Login>) -> Result<Outcome> {
         let proposal =
-            Proposal::new(self.project, Request { edit: self.edit, ..Request::default() });
+            Proposal::new(self.project, Request { edit: self.edit, login, ..Request::default() });
         if let Some(started) = proposal.start(cx, self.next).await? {
             return Ok(started);
         }

@@ -9,6 +9,7 @@ use stead_api_client::v1;
 use stead_compose::convert::{Domain, PublicPort};
 use stead_compose::record::{Edit, View};
 use stead_sys::sort::Order as _;
+use stead_view::access::AccessReport;
 use stead_view::{DnsState, IngressRoute};
 
 use super::change::{self, Change};
@@ -68,12 +69,12 @@ fn invalid(message: &str) -> UiError {
 pub(super) async fn page(cx: &Context) -> Result<Page> {
     let (view, page) = frame(cx, "Domains").await?;
     let (namespace, name) = target(cx);
-    let call = v1::ingress().given(&[("namespace", namespace), ("job", name)]);
-    let report = cx.api.optional(call).await?;
-    let is_disabled = report.as_ref().is_some_and(|it| !it.status.enabled);
+    let call = v1::ingress().given(&[("namespace", namespace), ("job", name)]).read_as();
+    let report: Option<AccessReport> = cx.api.optional(call).await?;
+    let is_disabled = report.as_ref().is_some_and(|it| !it.enabled);
     let mut report = report.unwrap_or_default();
     let job = super::job(cx).await;
-    let status = &mut report.status;
+    let status = &mut report.report.status;
     let texts = status.routes.iter_mut().flat_map(|it| [&mut it.explanation, &mut it.hint]);
     for text in texts.chain(status.problems.iter_mut().map(|it| &mut it.message)) {
         *text = wording::plain(text);
@@ -85,10 +86,10 @@ pub(super) async fn page(cx: &Context) -> Result<Page> {
                 p { "The ingress is disabled. " a href=(Section::INGRESS.url) { "See how to enable it" } "." }
             }))
         }
-        (ingress::problems(&report.status))
-        #domains.project-domains { (domains(cx, &view, &report.status.routes, &protection)) }
+        (ingress::problems(&report))
+        #domains.project-domains { (domains(cx, &view, &report.routes, &protection)) }
         #public-ports { (public_ports(cx, &view)) }
-        @if may_edit(cx, &view) { (dialogs(cx, &view)) (change::dialog()) }
+        @if may_edit(cx, &view) { (dialogs(cx, &view, &report)) (change::dialog()) }
     }))
 }
 
@@ -255,18 +256,47 @@ fn public_ports(cx: &Context, view: &View) -> Markup {
     card_with("Public ports", &add, &body)
 }
 
-fn dialogs(cx: &Context, view: &View) -> Markup {
+/// Returns the service, with any port, to which a new domain leads unless the user selects another.
+fn usual_target(view: &View, report: &AccessReport) -> Option<String> {
+    if let Some(Domain { service, port, .. }) = view.usual_destination() {
+        return Some(port.map_or_else(|| service.clone(), |port| format!("{service}:{port}")));
+    }
+    let mut routed =
+        report.access.iter().filter(|it| it.address.contains("://")).map(|it| &it.service);
+    let first = routed.next().filter(|_| view.definition.domains.is_empty())?;
+    routed.all(|it| it == first).then(|| first.clone())
+}
+
+fn dialogs(cx: &Context, view: &View, report: &AccessReport) -> Markup {
+    let usual = usual_target(view, report);
+    let is_listed = |target: &String| match target.split_once(':') {
+        Some((name, port)) => {
+            view.services.get(name).is_some_and(|it| it.iter().any(|it| it.to_string() == port))
+        }
+        None => view.services.get(target).is_some_and(|it| it.len() <= 1),
+    };
+    let is_usual = |name: &str, port: Option<&u16>| {
+        let with_port = port.map(|port| format!("{name}:{port}"));
+        usual
+            .as_ref()
+            .is_some_and(|it| is_listed(it) && (it == name || Some(it) == with_port.as_ref()))
+    };
     let mut services: Vec<(&String, &Vec<u16>)> = view.services.iter().collect();
     services.order_by_key(|(_, ports)| ports.is_empty());
     let domain = html! {
         (field("Domain", &html! {
             input name="host" required maxlength="500" placeholder="photos.example.com" autocapitalize="off" autocomplete="off" spellcheck="false";
-        }, "Anyone who reaches this name can open the service, unless its login is on."))
+        }, "It gets the protection of the service's other domains. Without a login, anyone can open it."))
         (field("Service", &html! {
-            select name="service" {
+            select name="service" required {
+                @match &usual {
+                    None => { option value="" selected { "Select a service" } }
+                    Some(target) if !is_listed(target) => { option value=(target) selected { (target.replace(':', ", port ")) } }
+                    Some(_) => {}
+                }
                 @for (name, ports) in &services {
-                    @for port in *ports { option value={ (name) ":" (port) } { (name) ", port " (port) } }
-                    @if ports.is_empty() { option value=(name) { (name) } }
+                    @for port in *ports { option value={ (name) ":" (port) } selected[is_usual(name, Some(port))] { (name) ", port " (port) } }
+                    @if ports.is_empty() { option value=(name) selected[is_usual(name, None)] { (name) } }
                 }
             }
         }, ""))

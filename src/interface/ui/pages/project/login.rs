@@ -1,23 +1,21 @@
 //! The protection of a domain, and the switch for the login in front of its service.
 
-use std::collections::BTreeMap;
-
 use maud::{Markup, html};
-use stead_compose::catalog::{GIT_LOGINS_VALUE, Header, LOGIN_KEY};
+use stead_compose::access::Login;
+use stead_compose::catalog::Header;
 use stead_compose::convert::Domain;
-use stead_compose::record::{Edit, Effect, Subject, View};
+use stead_compose::record::{Edit, View};
 use stead_model::Job;
-use stead_plan::access::switch_login;
 use stead_plan::api::Request;
-use stead_sys::sort::CollectMap as _;
-use stead_sys::tasks::cpu_bound;
-use stead_view::{IngressReport, IngressRoute};
+use stead_view::IngressRoute;
+use stead_view::access::AccessReport;
 
 use super::change::{self, Change, Proposal};
-use super::{may_edit, read_to_edit, read_version, url};
+use super::{may_edit, read_to_edit, url};
 use crate::context::Context;
 use crate::error::{Result, UiError};
 use crate::html::{Tone, badge, format};
+use crate::pages::ingress::audience;
 use crate::response::Outcome;
 
 /// Returns the service behind an address, if that is certain, and whether it asks for a login.
@@ -52,26 +50,25 @@ pub(super) fn cell(
     cx: &Context,
     view: &View,
     job: Option<&Job>,
-    report: &IngressReport,
+    report: &AccessReport,
     address: &str,
 ) -> Markup {
     let (host, path) = address.split_at(address.find('/').unwrap_or(address.len()));
-    let mut routes: Vec<&IngressRoute> = report.status.routes.iter().collect();
+    let mut routes: Vec<&IngressRoute> = report.routes.iter().collect();
     routes.retain(|it| it.hosts.iter().any(|name| name == host) && it.rule.contains(path));
     let state = job.and_then(|job| state(view, job, &routes, address));
-    let has_login = state.as_ref().is_some_and(|it| it.1);
-    let reaches: BTreeMap<_, _> = routes.iter().map(|it| (report.reach(it), *it)).collect_map();
+    let is_own = |url: &str| {
+        let rest = url.split_once("://").map_or("", |(_, rest)| rest);
+        let (name, below) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        name.split(':').next() == Some(host) && below.starts_with(path)
+    };
+    let own: Vec<_> = report.access.iter().filter(|it| is_own(&it.address)).collect();
     html! {
-        @for (reach, route) in &reaches {
-            @match (report.restrictions_of(route).is_empty(), route.private) {
-                _ if route.urls.is_empty() && !route.is_ready() => { (badge(Tone::Neutral, "Not served")) }
-                (true, false) => { (badge(Tone::Neutral, "Public")) }
-                (true, true) => { (badge(Tone::Good, "Private")) }
-                (false, _) => { (badge(Tone::Good, if has_login { "Login" } else { "Restricted" })) }
-            }
-            small { (format::capitalize(reach)) @if reaches.len() > 1 { " at " (route.address()) } }
+        @for one in &own {
+            (audience(one))
+            small { (format::capitalize(&format::truncate(&one.detail, 300))) @if own.len() > 1 { " at " (one.address) } }
         }
-        @if reaches.is_empty() { (badge(Tone::Neutral, "Not served")) }
+        @if own.is_empty() { (badge(Tone::Neutral, "Not served")) }
         @if let Some((service, is_on)) = state {
             form method="post" action=(url(cx, "/login")) data-target=(change::DIALOG) {
                 input type="hidden" name="service" value=(service);
@@ -86,22 +83,13 @@ pub(super) fn cell(
 pub(super) async fn submit(cx: &Context) -> Result<Outcome> {
     let view = read_to_edit(cx).await?;
     let (service, is_on) = (cx.form.required("service")?, cx.form.flag("login"));
-    let definition = read_version(cx, view.summary.version.number, true).await?.definition;
-    let edit = cpu_bound(|| switch_login(&definition, service, is_on)).ok_or_else(|| {
-        UiError::invalid("The Compose file decides this login.").hint(format!(
-            "Set “{LOGIN_KEY}: {is_on}” in the service there, without a label ingress.login."
-        ))
-    })?;
-    if is_on && edit.set_values.0.contains_key(GIT_LOGINS_VALUE) {
-        // A leader of an earlier release stores this value, and adds no login.
-        let request = Request { edit: edit.clone(), ..Request::default() };
-        let lines = Proposal::new(&view.summary, request).plan(cx).await?.preview.lines;
-        if lines.iter().any(|it| {
-            it.subject == Subject::Service && it.name == service && it.effect != Effect::Update
-        }) {
-            return Err(UiError::invalid("The login would not take effect.")
-                .hint("The app must run, and all servers must be upgraded."));
-        }
+    let login = Some(Login { service: Some(service.to_owned()), is_on });
+    // A leader of 0.4.0 or earlier ignores the switch, and its plan has no addresses.
+    let request = Request { login: login.clone(), ..Request::default() };
+    let plan = Proposal::new(&view.summary, request).plan(cx).await?;
+    if plan.preview.errors.is_empty() && plan.access.is_empty() {
+        return Err(UiError::invalid("The login would not change.")
+            .hint("The app must have a domain, and all servers must be upgraded."));
     }
     let (name, word) = (format::truncate(service, 80), if is_on { "on" } else { "off" });
     let details = html! {
@@ -109,13 +97,13 @@ pub(super) async fn submit(cx: &Context) -> Result<Outcome> {
             "This turns the stead login " (word) " for all domains of " strong { (name) } ". "
             @if is_on {
                 "Phone apps and other clients that are not browsers cannot pass it."
-            } @else if let Some(header) = Header::of_project(&definition) {
+            } @else if let Some(header) = Header::of_project(&view.definition) {
                 (format::truncate(&header.login, 400))
             }
         }
     };
-    let edit = Edit { note: format!("Turned the login of {name} {word}"), ..edit };
+    let edit = Edit { note: format!("Turned the login of {name} {word}"), ..Edit::default() };
     Change { project: &view.summary, edit, editors: &[], details, next: "/domains" }
-        .submit(cx)
+        .submit_with(cx, login)
         .await
 }

@@ -9,6 +9,7 @@ use stead_plan::risk::Risk;
 
 use super::{domains, nanos};
 use crate::html::{Problem, Tone, card, format, notice, problems};
+use crate::pages::ingress::audience;
 use crate::pages::jobs::placement::prose;
 
 /// Returns the errors of a plan, or else its warnings, lines and addresses. `apply` is the button.
@@ -45,19 +46,31 @@ pub(super) fn beside_editor(
                 @for note in &plan.notes { li { span { (prose(&format::capitalize(note))) } } }
             }
         }
-        @if !preview.addresses.is_empty() {
-            (card("Access", &html! {
-                ul.rows {
-                    @for one in &preview.addresses {
-                        li {
-                            p.prewrap { strong { (format::truncate(&one.service, 80)) } " " (format::truncate(&one.address, 300)) }
-                            small.muted { "Reachable from " (one.reachable_from) }
-                        }
-                    }
-                }
-            }))
-        }
+        (access(plan))
     }
+}
+
+/// Lists the addresses with their clients, those that change first.
+fn access(plan: &Plan) -> Markup {
+    let (changed, same): (Vec<_>, Vec<_>) = plan.access.iter().partition(|it| it.is_changed());
+    // The plan of an installation has only these.
+    let plain = plan.preview.addresses.iter().filter(|_| plan.access.is_empty());
+    let name = |service: &str, address: &str| html! { strong { (format::truncate(service, 80)) } " " (format::truncate(address, 300)) };
+    let rows = html! {
+        @for one in changed.into_iter().chain(same) {
+            li {
+                p.prewrap { (name(&one.after.service, &one.after.address)) " " (audience(&one.after)) }
+                small.muted { (format::capitalize(&format::truncate(&one.describe(), 300))) }
+            }
+        }
+        @for one in plain {
+            li {
+                p.prewrap { (name(&one.service, &one.address)) }
+                small.muted { "Reachable from " (one.reachable_from) }
+            }
+        }
+    };
+    html! { @if !rows.0.is_empty() { (card("Access", &html! { ul.rows { (rows) } })) } }
 }
 
 /// Returns a checkbox for each risk. The form cannot be applied until all are checked.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use stead_api_client::{Call, Route};
 use stead_compose::calls;
-use stead_compose::catalog::{Install, Review, RiskKind};
+use stead_compose::catalog::{Install, LOGIN_VALUE, Review, RiskKind};
 use stead_compose::record::{Applied, Definition, Edit, Preview, Problem};
 use stead_compose::stored::retag::retag;
 use stead_feature::{Caller, decode, fail, now};
@@ -14,6 +15,7 @@ use stead_http::feature_api::FeatureRequest;
 use stead_http::node_api::NodeApiResult;
 use stead_model::{JobKey, project};
 use stead_project::{UserApi, is_valid_name};
+use stead_server::gate::Gate;
 use stead_sys::error::ErrorKind;
 use stead_sys::ids::uuid;
 use stead_sys::tasks::cpu_bound;
@@ -41,7 +43,7 @@ pub(crate) async fn plan(apps: &Arc<Apps>, request: &FeatureRequest<'_>) -> Node
     let draft = Draft::read(apps, request).await?;
     let seed = apps.seed.lock().await.get_or_insert_with(new_seed).clone();
     let (edit, mut review) = draft.prepare(&seed).await?;
-    let mut preview = draft.api.send(calls::plan_project(&draft.request.name).body(&edit)).await?;
+    let mut preview = draft.api.send(draft.call(calls::plan_project, edit)?).await?;
     preview.warnings.append(&mut review.preview.warnings);
     Ok(Review { preview, ..review })
 }
@@ -61,7 +63,7 @@ pub(crate) async fn apply(
         };
         return Err(fail(ErrorKind::Conflict, text));
     }
-    let mut applied = draft.api.send(calls::edit_project(&draft.request.name).body(&edit)).await?;
+    let mut applied = draft.api.send(draft.call(calls::edit_project, edit)?).await?;
     *seed = None;
     applied.warnings.extend(review.preview.warnings);
     Ok(applied)
@@ -111,6 +113,15 @@ impl<'a> Draft<'a> {
             draft.deleted = draft.view(&["deleted", "reveal"]).await?;
         }
         Ok(draft)
+    }
+
+    /// Builds the request for an edit. The login goes into the app's record of access, unless its files
+    /// read the value, or an older server could drop that record.
+    fn call<T>(&self, route: Route<T>, mut edit: Edit) -> NodeApiResult<Call<T>> {
+        let needs_value = edit.set_files.0.values().any(|text| text.contains(LOGIN_VALUE))
+            || self.apps.cx.store()?.require(Gate::CHANGES).is_err();
+        let login = if needs_value { None } else { edit.set_values.0.remove(LOGIN_VALUE) };
+        Ok(route(&self.request.name).given(&[("login", &login.unwrap_or_default())]).body(&edit))
     }
 
     async fn view(&self, flags: &[&str]) -> NodeApiResult<Option<Definition>> {

@@ -20,6 +20,7 @@ use stead_config::Config;
 use stead_reach::summary as reach;
 use stead_sys::clock;
 use stead_upgrade::socket::{Socket, SocketError};
+use stead_view::access::AccessReport;
 
 use super::checks::{Finding, Severity, bad, good, warning};
 
@@ -74,7 +75,9 @@ pub(super) fn findings(config: &Config) -> Vec<Finding> {
         let all = runtime.block_on(get(&socket, call));
         findings.extend(evaluate(addresses::CHECK, all, addresses::findings));
         let status = runtime.block_on(get(&socket, v1::ingress().namespace("*").read_as()));
-        findings.extend(evaluate(routes::CHECK, status, routes::findings));
+        findings.extend(evaluate(routes::CHECK, status, |it: &AccessReport| {
+            routes::findings(it).into_iter().chain(routes::of_access(&it.access)).collect()
+        }));
         let health = runtime.block_on(get(&socket, v1::cluster_health()));
         findings.extend(evaluate(outages::SERVERS, health, outages::of_servers));
         let past = runtime.block_on(get(&socket, v1::failovers()));

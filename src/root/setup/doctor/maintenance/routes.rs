@@ -1,8 +1,11 @@
 //! Findings about routes: their faults, instances that get no traffic, and proxies in front.
 
+use std::collections::BTreeMap;
+
+use stead_view::access::{Address, Audience};
 use stead_view::{IngressRoute, IngressStatus};
 
-use super::{Finding, hinted, warning};
+use super::{Finding, good, hinted, warning};
 
 pub(super) const CHECK: &str = "routes";
 const MAX_FINDINGS: usize = 10;
@@ -24,6 +27,21 @@ pub(super) fn findings(status: &IngressStatus) -> Vec<Finding> {
     let of_fronts = status.problems.iter().filter(|problem| problem.job_id.is_empty());
     findings.extend(of_fronts.map(|problem| finding(&problem.message)));
     findings
+}
+
+/// Lists the addresses by their clients.
+pub(super) fn of_access(all: &[Address]) -> Vec<Finding> {
+    let mut by_audience: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for it in all {
+        let is_port = !it.address.contains("://") && !it.job_id.is_empty();
+        let owner = if is_port { format!(" ({})", it.job_id) } else { String::new() };
+        by_audience.entry(it.audience).or_default().push(format!("{}{owner}", it.address));
+    }
+    let line = |(audience, names): (Audience, Vec<String>)| {
+        let text = format!("{}: {}", audience.as_str(), names.join(", "));
+        good("access", stead_sys::text::escape_controls(&text, &[]))
+    };
+    by_audience.into_iter().rev().map(line).collect()
 }
 
 fn finding(text: &str) -> Finding {

@@ -146,7 +146,7 @@ pub(crate) async fn list(
     if request.param("check") != "true" || !is_cluster {
         return Ok(IngressAddresses { addresses, fixed_names: Vec::new() });
     }
-    let routes = status::read(it, request).await?.status.routes;
+    let routes = status::report(it, request).await?.status.routes;
     let mut hosts: BTreeSet<String> = routes.into_iter().flat_map(|route| route.hosts).collect();
     hosts.retain(|host| !is_listed(&entries, host));
     if !entries.is_empty() {

@@ -29,7 +29,7 @@ pub use self::blocks::job_sources;
 pub(crate) use self::claims::{CLAIMS_PREFIX, encode_claims};
 pub(crate) use self::guards::Guards;
 pub(crate) use self::pace::Pace;
-pub(crate) use self::preview::preview;
+pub(crate) use self::preview::{preview, routes_with};
 pub(crate) use self::query::{read, watch};
 pub(crate) use self::scan::{blocks, interpolate_for, job_ports, may_route, node_addresses, scan};
 pub(crate) use stead_feature::Items;
@@ -60,6 +60,8 @@ pub(crate) struct Query {
     pub auth_addresses: Vec<String>,
     /// The leader replaces a node's with its own. `None` from a release that ignores them.
     pub guards: Option<Guards>,
+    /// The entry points that serve everyone. `None` from 0.4.0 or earlier.
+    pub open: Option<Vec<String>>,
     /// The [`Feed::digest`] that the caller has. `None` returns at once.
     pub known: Option<String>,
 }
@@ -71,6 +73,7 @@ impl Query {
             _ => None,
         };
         let middlewares = settings.middlewares.values().flatten();
+        let open = settings.entry_points.iter().filter(|it| !it.private);
         Self {
             traefik: settings.traefik.is_some(),
             always: settings.ui.is_some()
@@ -78,6 +81,7 @@ impl Query {
             ports: settings.ports().collect(),
             auth_addresses: middlewares.filter_map(auth_address).collect(),
             guards: Some(Guards::of(settings)),
+            open: Some(open.map(|it| it.name.clone()).collect()),
             known: None,
         }
     }

@@ -1,7 +1,7 @@
-//! Finds the faults that the routes of a job will have, before the job is registered.
+//! Finds the routes that a job will have, and their faults, before the job is registered.
 
 use stead_model::Job;
-use stead_routes::extensions::ExtendedSettings;
+use stead_routes::extensions::{ExtendedRoutes, ExtendedSettings};
 use stead_routes::routes::{Problem, Source};
 use stead_server::Server;
 use stead_state::State;
@@ -18,6 +18,18 @@ pub(crate) fn preview(
     settings: &ExtendedSettings,
     job: &Job,
 ) -> Vec<Problem> {
+    let mut problems = routes_with(server, state, settings, job).base.problems;
+    problems.retain(|it| it.namespace == job.namespace && it.job == job.id);
+    problems
+}
+
+/// Returns the routes of the cluster once `job` has replaced its current version.
+pub(crate) fn routes_with(
+    server: &Server,
+    state: &State,
+    settings: &ExtendedSettings,
+    job: &Job,
+) -> ExtendedRoutes {
     let own = Blocks::with_canaries(job, |_| true).sources;
     let mut query = Query { always: true, ports: Vec::new(), ..Query::of(settings) };
     let tags = own.iter().flat_map(|source| &source.tags);
@@ -28,7 +40,5 @@ pub(crate) fn preview(
     feed.problems.clear();
     feed.sources.retain(|it| it.namespace != job.namespace || it.job != job.id);
     feed.sources.extend(own.into_iter().map(|it| Source { index: u64::MAX, ..it }));
-    let mut problems = feed.routes(settings).base.problems;
-    problems.retain(|it| it.namespace == job.namespace && it.job == job.id);
-    problems
+    feed.routes(settings)
 }

@@ -7,14 +7,11 @@ use stead_feature::feed::{Blocked, block};
 use stead_feature::{Context, NodeMethod, RpcError, ServedBy};
 use stead_http::{Body, Hop};
 use stead_model::{AllocId, NodeId};
-use stead_routes::extensions::ExtendedSettings;
 use stead_server::{Server, ServerError};
 use stead_sys::error::{self, ErrorKind};
-use tokio::sync::watch;
 
 use super::{Feed, Guards, Query};
-
-type Settings = watch::Receiver<Arc<ExtendedSettings>>;
+use crate::feature::shared::Shared;
 
 /// The method that takes a [`Query`]. It returns the feed, or null if that has not changed.
 pub(crate) const FEED: &str = "ingress";
@@ -47,10 +44,10 @@ impl Drain {
 }
 
 /// Returns both methods. Any server can serve [`DRAIN`], since all nodes connect to it.
-pub(crate) fn methods(cx: &Arc<Context>, settings: Settings) -> Vec<NodeMethod> {
-    let cx = Arc::clone(cx);
+pub(crate) fn methods(cx: &Arc<Context>, shared: &Arc<Shared>) -> Vec<NodeMethod> {
+    let (cx, shared) = (Arc::clone(cx), Arc::clone(shared));
     let serve_drain = move |server, node, request| drain(Arc::clone(&cx), server, node, request);
-    let serve_feed = move |server, node, query| feed(settings.clone(), server, node, query);
+    let serve_feed = move |server, node, query| feed(Arc::clone(&shared), server, node, query);
     vec![
         NodeMethod::new(FEED, ServedBy::Leader, serve_feed),
         NodeMethod::new(DRAIN, ServedBy::AnyServer, serve_drain),
@@ -58,7 +55,7 @@ pub(crate) fn methods(cx: &Arc<Context>, settings: Settings) -> Vec<NodeMethod> 
 }
 
 async fn feed(
-    mut settings: Settings,
+    shared: Arc<Shared>,
     server: Server,
     node: NodeId,
     mut query: Query,
@@ -67,7 +64,12 @@ async fn feed(
     if !server.is_followed() {
         return Err(failed(ServerError::NoLeader));
     }
-    let guards = Guards::of(&settings.borrow_and_update());
+    shared.note_node(&node, &query);
+    let mut settings = shared.subscribe();
+    let own = Arc::clone(&settings.borrow_and_update());
+    let guards = Guards::of(&own);
+    // The node learns the name of the web UI from its feed.
+    query.always |= own.ui.is_some();
     let is_unprotected = query.guards.is_none() && guards.has_implicit();
     query.guards = Some(guards);
     let blocked = tokio::select! {

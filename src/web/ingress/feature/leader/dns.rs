@@ -21,7 +21,7 @@ pub(crate) async fn check(
     request: &FeatureRequest<'_>,
 ) -> NodeApiResult<DnsCheck> {
     let (name, settings) = (request.param("name").to_ascii_lowercase(), ingress.settings());
-    let routes = status::read(ingress, request).await?.status.routes;
+    let routes = status::report(ingress, request).await?.status.routes;
     if !routes.iter().any(|route| route.hosts.contains(&name)) {
         let text = "no route has this host name".to_owned();
         return Err(NodeApiError { kind: ErrorKind::NotFound, text });

@@ -1,6 +1,7 @@
 //! The leader's part: it builds the routes too, stores the owners of their names, and provides the
 //! login key and the certificates. It starts with the first route.
 
+mod access;
 pub(super) mod certificates;
 pub(super) mod dns;
 mod port_warnings;
@@ -33,6 +34,8 @@ pub(super) struct Snapshot {
 
 /// Does the leader's work during one term.
 pub(super) async fn lead(ingress: &Ingress, server: &Server) {
+    // No certificate may be ordered from the default authority in place of the cluster's.
+    ingress.inherit_from_state(server);
     let mut settings = ingress.settings.clone();
     if let Some(first) = next(server, &mut settings, None).await {
         Box::pin(work(ingress, server, settings, first)).await;

@@ -33,11 +33,7 @@ pub(crate) fn warnings(
     let ignores_traefik = settings.enabled && settings.traefik.is_none();
     let is_unserved = |tags: &[String]| has_traefik_tag(tags) && !has_ingress_tag(tags);
     if let Some(service) = with(&is_unserved).filter(|_| ignores_traefik)
-        && !state.services().any(|(key, _)| &*key.name == "traefik")
-        && !runs_traefik(job)
-        && !state
-            .jobs()
-            .any(|other| other.key() != job.key() && !other.is_stopped() && runs_traefik(other))
+        && !has_traefik(state, job)
     {
         let text = format!(
             "the built-in ingress ignores its Traefik tags, and {NO_TRAEFIK}, so only a \
@@ -52,6 +48,15 @@ pub(crate) fn warnings(
             let text = format!(
                 "the tag {tag:?} creates no route; hint: write `ingress=` and a host name with a \
                  dot, such as `ingress=app.example.com`"
+            );
+            warn(&service.name, &text);
+        }
+    }
+    for service in services().filter(|it| !may_route(&it.tags, settings.traefik.is_some())) {
+        if let Some(tag) = guard(service) {
+            let text = format!(
+                "the tag {tag:?} has no effect, because the ingress serves no route of this service; \
+                 hint: add `ingress=HOST` here, or move the tag to the service that has the route"
             );
             warn(&service.name, &text);
         }
@@ -102,6 +107,22 @@ pub(super) fn lost_middlewares(settings: &ExtendedSettings, job: &Job) -> Vec<St
     let is_replaced = settings.traefik.is_some() || job.is_stopped();
     let traefik = is_replaced.then(|| Traefik::of(job)).flatten();
     traefik.map(|it| it.warnings(has_middlewares)).unwrap_or_default()
+}
+
+/// Whether a Traefik runs in the cluster once `job` is registered.
+pub(super) fn has_traefik(state: &State, job: &Job) -> bool {
+    state.services().any(|(key, _)| &*key.name == "traefik")
+        || runs_traefik(job)
+        || state.jobs().any(|it| it.key() != job.key() && !it.is_stopped() && runs_traefik(it))
+}
+
+/// Returns a tag that restricts the routes of its service.
+fn guard(service: &Service) -> Option<&String> {
+    service.tags.iter().find(|tag| {
+        let (key, value) = tag.split_once('=').unwrap_or((tag, ""));
+        value != "false"
+            && matches!(key, "ingress.login" | "ingress.private" | "ingress.client_cert")
+    })
 }
 
 fn runs_traefik(job: &Job) -> bool {

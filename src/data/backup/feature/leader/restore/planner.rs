@@ -105,7 +105,7 @@ async fn plan_files<'a>(
         let (details, warnings) = (catalog.details(&backup.id), &mut selected.warnings);
         plan.record = prepare::find_record(job, state.as_ref(), &settings.key, &backup.id)?;
         if !request.options.old_access
-            && cpu_bound(|| keep_access(store, job, plan.record.as_mut()))
+            && cpu_bound(|| keep_access(store, job, plan.record.as_mut()))?
         {
             // The job file would bring the old settings back.
             *submission = None;
@@ -113,6 +113,7 @@ async fn plan_files<'a>(
             warnings
                 .push(format!("{} keeps today's domains, public ports and logins; {hint}", job.id));
         }
+        warnings.extend(access_changes(cx, store, job)?);
         follow_data(&store.0.state(), then, job, &located);
         if pins::apply(job, &pins::of_writers(backup, details))
             && !stead_model::project::is_project(job)
@@ -127,6 +128,16 @@ async fn plan_files<'a>(
     }
     plan.definition = definition;
     Ok((selected, located))
+}
+
+/// Describes each address whose clients the restore of `job` changes.
+fn access_changes(cx: &Backups, store: &Store, job: &Job) -> NodeApiResult<Vec<String>> {
+    // A stopped job starts later with the same addresses.
+    let running = |job: &Job| Job { stop: false, ..job.clone() };
+    let stored = store.0.state().job(&job.key()).map(|it| running(it));
+    let all = cx.features()?.plan_access(stored.as_ref(), &running(job)).into_iter();
+    let changed = all.filter(stead_view::access::Planned::is_changed);
+    Ok(changed.map(|it| format!("{} will be {}", it.after.address, it.describe())).collect())
 }
 
 /// Returns the backup with the definition and the state for a selection.

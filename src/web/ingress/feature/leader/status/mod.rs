@@ -13,9 +13,12 @@ use stead_routes::extensions::ExtendedSettings;
 use stead_routes::front::WARNING_PREFIX;
 use stead_routes::routes::{Problem, RouteInfo};
 use stead_state::Table;
+use stead_view::access::AccessReport;
 use stead_view::{IngressEntryPoint, IngressNode, IngressProblem, IngressReport, IngressStatus};
 
 use self::route::Facts;
+pub(super) use self::route::restrictions;
+use super::access::Survey;
 use crate::feature::Ingress;
 use crate::feature::feed::{self, Query};
 use crate::feature::protection::{open_ports, restricted};
@@ -35,6 +38,39 @@ fn traefik_problems(settings: &ExtendedSettings, job: &Job) -> Vec<IngressProble
 pub(crate) async fn read(
     ingress: &Ingress,
     request: &FeatureRequest<'_>,
+) -> NodeApiResult<AccessReport> {
+    let report = report(ingress, request).await?;
+    let (server, settings) = (ingress.server()?, ingress.widest_settings());
+    let feed =
+        feed::read(server, None, &Query::of(&settings)).map_err(|error| api_error(&error))?;
+    let (state, routes) = (server.state(), feed.unwrap_or_default().routes(&settings));
+    let survey =
+        Survey { state: &state, settings: &settings, routes: &routes, has_acl: ingress.has_acl() };
+    let name = request.param("job");
+    let jobs = state.jobs().filter(|it| {
+        request.includes_namespace(&it.namespace)
+            && !it.is_stopped()
+            && (name.is_empty() || name == it.id)
+    });
+    let mut access: Vec<_> = jobs.flat_map(|it| survey.of_job(it)).collect();
+    let mut source = None;
+    if name.is_empty() && request.allows(Permission::Node(Level::Read)) {
+        let of_agent = routes.info.iter().filter(|it| is_of_agent(&it.namespace));
+        access.extend(of_agent.flat_map(|it| survey.of_route(it)));
+        source = ingress.settings_source();
+    }
+    Ok(AccessReport { report, access, settings_source: source.unwrap_or_default() })
+}
+
+/// The routes of the agent's configuration belong to no real namespace.
+fn is_of_agent(namespace: &str) -> bool {
+    ["", stead_routes::external::NAMESPACE].contains(&namespace)
+}
+
+/// Like [`read`], without the clients of each address.
+pub(crate) async fn report(
+    ingress: &Ingress,
+    request: &FeatureRequest<'_>,
 ) -> NodeApiResult<IngressReport> {
     let (server, settings) = (ingress.server()?, ingress.settings());
     let mut status = IngressStatus { enabled: settings.enabled, ..IngressStatus::default() };
@@ -47,8 +83,7 @@ pub(crate) async fn read(
     let may_read_nodes = request.allows(Permission::Node(Level::Read));
     let (job, name) = (request.param("job"), request.param("name"));
     let is_selected = |namespace: &str, own: &str| {
-        // The routes of the agent's configuration belong to no real namespace.
-        let is_visible = if ["", stead_routes::external::NAMESPACE].contains(&namespace) {
+        let is_visible = if is_of_agent(namespace) {
             may_read_nodes
         } else {
             request.includes_namespace(namespace)
@@ -102,7 +137,7 @@ pub(crate) async fn read(
         status.problems.extend(nodes.clone().flat_map(front_warnings));
     }
     status.nodes = nodes.map(|report| describe_node(report, &can_see)).collect();
-    let restrictions = listed.iter().map(|it| (it.name.clone(), route::restrictions(&routes, it)));
+    let restrictions = listed.iter().map(|it| (it.name.clone(), restrictions(&routes, it)));
     Ok(IngressReport { status, restrictions: restrictions.collect() })
 }
 

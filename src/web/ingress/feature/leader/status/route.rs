@@ -52,7 +52,7 @@ pub(super) fn concerns(problem: &Problem, info: &RouteInfo) -> bool {
             || problem.route.is_empty() && problem.service == info.service)
 }
 
-pub(super) fn restrictions(routes: &ExtendedRoutes, info: &RouteInfo) -> Vec<String> {
+pub(crate) fn restrictions(routes: &ExtendedRoutes, info: &RouteInfo) -> Vec<String> {
     let restriction = |middleware: &Middleware| match middleware {
         Middleware::Login(_) | Middleware::WebUi => Some("with a login"),
         Middleware::BasicAuth(_) => Some("with a password"),
@@ -60,7 +60,7 @@ pub(super) fn restrictions(routes: &ExtendedRoutes, info: &RouteInfo) -> Vec<Str
         Middleware::IpAllowList(ranges)
             if !info.private && ranges.iter().all(|range| range.prefix_len() > 0) =>
         {
-            Some("with a listed address")
+            Some(crate::feature::leader::access::LISTED)
         }
         _ => None,
     };

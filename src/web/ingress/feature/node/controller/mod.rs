@@ -149,7 +149,8 @@ impl Controller<'_> {
     ) -> Option<Box<Feed>> {
         let query = Query::of(settings);
         let mut first = std::pin::pin!(source::next(self.ingress, node, &query));
-        let (mut delay, mut served) = (LEADER_TIMEOUT, None);
+        let mut delay = if self.offline.is_some() { Duration::ZERO } else { LEADER_TIMEOUT };
+        let mut served = None;
         loop {
             tokio::select! {
                 Ok(()) = changes.changed() => return None,
@@ -160,6 +161,13 @@ impl Controller<'_> {
                 self.offline = self.saved.read().await.inspect(|_| {
                     tracing::warn!("ingress: no leader; serving the stored routes");
                 });
+                if self
+                    .offline
+                    .as_ref()
+                    .is_some_and(|it| self.ingress.inherit_from_feed(&it.variables))
+                {
+                    return None;
+                }
             }
             let Some(stored) = &self.offline else { continue };
             delay = OFFLINE_INTERVAL;
@@ -218,8 +226,15 @@ impl Controller<'_> {
                 query.known = Some(feed.digest.clone());
                 self.pace.record(feed.sources.len());
                 self.saved.put(&feed);
+                if !feed.is_empty() {
+                    self.ingress.inherit_from_feed(&feed.variables);
+                }
                 (self.feed, self.offline) = (Some(*feed), None);
             }
+        }
+        // A table from the former settings could lack a restriction. The caller starts again.
+        if *self.ingress.settings() != *settings {
+            return;
         }
         let Some(feed) = self.feed.take() else { return };
         self.apply(&feed, settings).await;

@@ -1,4 +1,4 @@
-//! Detects a data directory that predates the safe defaults.
+//! Detects a data directory that predates the safe defaults. Internal, with no stable API.
 //!
 //! An agent marks every data directory that it creates. A directory with data but no marker was
 //! created by an earlier release, and keeps that release's defaults until `safe_defaults` is set.
@@ -6,52 +6,61 @@
 use std::io;
 use std::path::Path;
 
-use stead_config::admin_socket::LOCK;
 use stead_sys::fs::write_atomic;
 
+use crate::admin_socket::LOCK;
+
 /// Name of the marker file in the data directory.
-pub(super) const MARKER: &str = "safe-defaults";
+pub const MARKER: &str = "safe-defaults";
 /// The marker's line that releases with the mesh add.
 const MESH_LINE: &str = "A cluster of such directories has the mesh on by default.\n";
 /// The marker's line that releases after 0.2.0 add.
 const CANARY_LINE: &str = "A job must allow its canaries to write its volumes.\n";
+/// The marker's line that releases after 0.4.0 add.
+const SHARED_LINE: &str = "The host has the ingress settings of its cluster.\n";
 /// Files that show that an agent has used the data directory.
 const AGENT_FILES: [&str; 4] = [LOCK, "server/raft.db", "server/state.db", "client/client.db"];
 
 /// Returns whether an earlier release created `data_dir`.
-pub(super) fn is_upgraded(data_dir: &Path) -> bool {
+pub fn is_upgraded(data_dir: &Path) -> bool {
     !data_dir.join(MARKER).exists() && is_used(data_dir)
 }
 
 /// Returns whether an agent or a restore has used `data_dir`.
-pub(super) fn is_used(data_dir: &Path) -> bool {
+pub fn is_used(data_dir: &Path) -> bool {
     AGENT_FILES.iter().any(|name| data_dir.join(name).exists())
 }
 
 /// Marks `data_dir` if no agent has used it yet. Must precede the creation of any other file.
-pub(super) fn mark_if_new(data_dir: &Path) -> io::Result<()> {
+pub fn mark_if_new(data_dir: &Path) -> io::Result<()> {
     let marker = data_dir.join(MARKER);
     if marker.exists() || is_upgraded(data_dir) {
         return Ok(());
     }
     let text = format!(
-        "The default of `safe_defaults` is true for this directory.\n{MESH_LINE}{CANARY_LINE}"
+        "The default of `safe_defaults` is true for this directory.\n{MESH_LINE}{CANARY_LINE}\
+         {SHARED_LINE}"
     );
     write_atomic(&marker, text.as_bytes(), 0o644)
 }
 
 /// Returns whether a release with the mesh created `data_dir`.
-pub(super) fn includes_mesh(data_dir: &Path) -> bool {
+pub fn includes_mesh(data_dir: &Path) -> bool {
     has_line(data_dir, MESH_LINE)
 }
 
 /// Returns whether the rules for canaries, volumes and ports apply that are newer than 0.2.0.
-pub(super) fn includes_data_rules(config: &stead_config::Config) -> bool {
+pub fn includes_data_rules(config: &crate::Config) -> bool {
     config.safe_defaults && has_line(&config.data_dir, CANARY_LINE)
 }
 
+/// Returns whether a release after 0.4.0 created `data_dir`.
+pub fn shares_settings(data_dir: &Path) -> bool {
+    has_line(data_dir, SHARED_LINE)
+}
+
 /// Returns whether a release up to 0.2.0 created `data_dir`.
-pub(super) fn predates_data_rules(data_dir: &Path) -> bool {
+pub fn predates_data_rules(data_dir: &Path) -> bool {
     is_used(data_dir) && !has_line(data_dir, CANARY_LINE)
 }
 

@@ -1,0 +1,43 @@
+//! An app keeps its protection through changes, as visitors see it.
+
+use super::run;
+
+#[test]
+fn a_login_covers_the_domain_of_a_vpn_container() {
+    run("access", "vpn");
+}
+
+#[test]
+fn a_login_follows_a_commit_that_renames_its_service() {
+    run("access", "renamed");
+}
+
+#[test]
+fn an_undo_brings_back_a_login_and_removes_none() {
+    run("access", "undone");
+}
+
+#[test]
+fn going_back_keeps_todays_password() {
+    run("access", "passwords");
+}
+
+#[test]
+fn a_rollback_keeps_the_protection_of_the_failed_change() {
+    run("access", "rolled_back");
+}
+
+#[test]
+fn only_a_restore_reads_the_record_of_a_deleted_app() {
+    run("access", "deleted");
+}
+
+#[test]
+fn random_changes_of_seed_1_open_only_what_their_plans_name() {
+    run("access-random", "1 25");
+}
+
+#[test]
+fn random_changes_of_seed_2_open_only_what_their_plans_name() {
+    run("access-random", "2 25");
+}

@@ -1,0 +1,120 @@
+# shellcheck shell=bash
+# Argument: one of the functions below. Each checks as a visitor that an app keeps its protection.
+# agent: acl { enabled = true }
+# agent: ingress { traefik_tags = true }
+# shellcheck source=tests/it/changes/visitors.sh
+. "$HARNESS/../it/changes/visitors.sh"
+shows() { eventually prints "$1" stead app status "$APP"; }
+
+vpn() {
+  site web
+  edit '.services.web += {network_mode: "service:vpn", "x-stead-login": true} | del(.services.web.expose) |
+    .services.vpn = {image: "bb:1", init: true, command: "sleep 999", expose: [80]}'
+  exits 0 'the login has no effect, because no domain leads to `web`' compose up
+  exits 0 'https://demo.internal.*login' compose up -domain vpn=demo.internal
+  gets 401 neighbour demo.internal
+  shows 'https://demo.internal \(login\)'
+  edit 'del(.services.web["x-stead-login"])'
+  exits 0 'risk: .*login' compose up -dry-run
+
+  # The port may belong to either service.
+  edit '.services.web["x-stead-login"] = "family" | .services.other = (.services.web | .command = "sleep 999" | .["x-stead-login"] = "friends")'
+  exits 0 'has `ingress.login=stead-admin`' compose up -yes
+  gets 401 neighbour demo.internal
+}
+
+renamed() {
+  site web
+  serve_git
+  follow -domain demo.internal
+  switch web true
+  gets 401 neighbour demo.internal
+  rename app
+  commit
+  stead git deploy demo
+  is "$(stead app domain -json demo | jq -r '.[0]' | sed 's/[:=].*//')" app
+  gets 401 neighbour demo.internal
+
+  # A domain that is removed and added again has the login, and so has a further one.
+  stead app domain -yes -remove demo.internal demo
+  rename www
+  edit '.services.www.expose += [81]'
+  commit
+  stead git deploy demo
+  stead app domain -yes demo www:80=demo.internal
+  exits 0 'access +https://second.internal +login' stead app domain -yes demo second.internal
+  for host in demo second; do gets 401 neighbour "$host.internal"; done
+  switch www false | grep 'risk: .*login'
+  gets 200 stranger demo.internal
+}
+
+undone() {
+  site web
+  edit '.services.web["x-stead-login"] = true'
+  apply
+  stead app domain -yes demo demo.internal
+  edit 'del(.services.web["x-stead-login"])'
+  exits 0 'access +https://demo.internal +public.*was login' apply -yes
+  gets 200 stranger demo.internal
+  exits 0 'access +https://demo.internal +login.*was public' stead undo -yes demo
+  gets 401 stranger demo.internal
+  # The undo of that undo would open the app, so it takes the owner's request.
+  stead undo -yes demo || true
+  gets 401 stranger demo.internal
+  exits 0 'risk: .*login' stead undo -yes -old-access -to 3 demo
+  gets 200 stranger demo.internal
+}
+
+passwords() {
+  site web
+  password demo.internal old
+  apply
+  stead backup init "$WORK/repository"
+  password demo.internal new
+  edit '.services.web.environment.THEME = "dark"'
+  apply -yes
+  for command in 'undo -yes demo' 'app env demo TITLE=a' 'backup restore -yes -job demo' 'app env demo TITLE=b'; do
+    # shellcheck disable=SC2086
+    stead $command
+    gets 200 new demo.internal
+    gets 401 old demo.internal
+  done
+}
+
+rolled_back() {
+  site web
+  password p.internal old
+  apply
+  image bb:2 '{"Entrypoint": ["false"]}'
+  password p.internal new
+  edit '.services.web |= (.image = "bb:2" | .labels["ingress.private"] = "true")'
+  exits 1 'rolled back' apply -yes
+  for _ in 1 2; do
+    gets 401 neighbour p.internal
+    gets 403 new p.internal
+    eventually prints 200 visit -u anna:new -o /dev/null -w '%{http_code}' https://p.internal/
+    stead app env demo "TITLE=$SECONDS"
+  done
+}
+
+deleted() {
+  site web
+  compose up -domain web=demo.internal
+  stead backup init "$WORK/repository"
+  switch web true
+  stead project delete -yes demo
+  stead backup restore -yes -job demo
+  gets 401 stranger demo.internal
+  compose up
+  gets 401 stranger demo.internal
+  compose down -volumes
+  stead backup restore -yes -job demo
+  gets 401 stranger demo.internal
+
+  # A new app of that name starts without the old one's record.
+  compose down -volumes
+  exits 0 'https://demo.internal.*everyone' compose up -yes -domain web=demo.internal
+  gets 200 stranger demo.internal
+}
+
+"$1"
