@@ -3,6 +3,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod install;
+mod interfaces;
 pub(crate) mod join;
 pub(crate) mod server_move;
 mod settings;

@@ -11,7 +11,7 @@ use stead_remote::shell::Shell;
 use stead_remote::{Destination, RemoteError};
 use stead_sys::escape::{HclKey, HclValue, ShellWord};
 
-use super::{Login, failed};
+use super::{Login, failed, interfaces};
 use crate::exit::Failure;
 use crate::output;
 
@@ -27,19 +27,19 @@ const OF_SETUP: &str = "acl.enabled addresses.rpc tls.rpc server.enabled server.
 /// The settings that describe a machine.
 const OF_HOST: &str = "name bind_addr addresses advertise data_dir acl.admin_user mesh.advertise \
     mesh.mtu mesh.backend client.state_dir client.alloc_dir client.host_volumes_dir \
-    client.network_interface client.bridge_network_subnet client.bridge_network_subnet_ipv6 \
+    client.bridge_network_subnet client.bridge_network_subnet_ipv6 \
     client.cgroup_parent client.cpu_total_compute client.memory_total_mb client.disk_total_mb \
     client.disk_free_mb client.reserved.cores";
 /// The settings that distinguish a node from the others.
 const OF_NODE: &str = "tls ports consul log_file client.host_volume client.host_network \
-    client.meta client.node_class client.node_pool client.reserved";
+    client.network_interface client.meta client.node_class client.node_pool client.reserved";
 /// The settings that only servers need. They include credentials.
 const OF_SERVER: &str = "server acl autoscaler ingress.acme vault.token";
 /// Endings of the settings that name files or directories which the agent reads.
 const FILE_SETTINGS: &str =
     "_file _files .command .ca_path .policy_dir _plugin_dir .cni_config_dir .auth.config";
 
-type Setting = (Vec<String>, Value);
+pub(super) type Setting = (Vec<String>, Value);
 
 /// The role of the host that gets the settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,6 +128,8 @@ fn render(settings: &[Setting], depth: usize) -> String {
 pub(super) struct Transfer {
     pub(super) copied: Vec<Setting>,
     omitted: Vec<Setting>,
+    /// The restrictions that close ports on the host, with the reasons.
+    notes: Vec<String>,
     /// Commands for the host, each with its stdin.
     steps: Vec<(String, String)>,
 }
@@ -151,7 +153,12 @@ impl Transfer {
             |it: &&Setting| !is_in(OF_SETUP, &it.0) && own.iter().all(|own| own.0 != it.0);
         let (copied, omitted) =
             all.iter().filter(is_missing).cloned().partition(|it| scope.includes(&it.0));
-        let mut plan = Self { copied, omitted, steps: Vec::new() };
+        let mut plan = Self { copied, omitted, ..Self::default() };
+        if scope == Scope::Successor {
+            plan.notes = interfaces::check(&plan.copied, server, host, shell)?;
+        } else {
+            plan.copied.extend(interfaces::without_public_ports(&all, &own));
+        }
         if let Some((path, _)) = plan.copied.iter().find(|it| binds_own_address(it)) {
             return Err(Failure::new(format!(
                 "`{}` is an address of {}",
@@ -252,6 +259,7 @@ impl Transfer {
                 output::line(format!("- {action}: {}", names.join(", ")));
             }
         }
+        self.notes.iter().for_each(|it| output::line(format!("- {it}")));
     }
 
     pub(super) fn apply(&self, shell: &mut Shell) -> Result<(), RemoteError> {
