@@ -116,6 +116,7 @@ pub(crate) async fn review(
             plan.new_code.contains(&task.name) || part.after.job.group(&group.name).is_none()
         })
     });
+    let restricts = || parts().any(Part::restricts);
     journal.rolls_back = match origin {
         _ if !proposal.points.is_empty() => false,
         // A new job file is stopped after its failure.
@@ -123,7 +124,8 @@ pub(crate) async fn review(
             it.before.as_ref().is_some_and(|it| !it.job.stop) || it.after.definition.is_none()
         }),
         // As under Docker, a failed container stays for inspection, unless it has replaced one with data.
-        Origin::Up => may_judge && has_worked && replaces && journal.data.exists(),
+        // The previous container may keep running, and only a rollback gives it a new restriction.
+        Origin::Up => may_judge && has_worked && replaces && (journal.data.exists() || restricts()),
         Origin::Edit => may_judge && has_worked,
         Origin::Undo | Origin::Restore | Origin::JobFile | Origin::StateSnapshot => false,
     };
@@ -133,6 +135,14 @@ pub(crate) async fn review(
         proposal.parts[0].before = Some(version);
     }
     Ok(found)
+}
+
+impl Part {
+    /// Whether the new version admits fewer clients anywhere.
+    pub(crate) fn restricts(&self) -> bool {
+        let before = self.before.as_ref();
+        before.is_some_and(|it| stead_plan::access::has_new_checks(&it.job, &self.after.job))
+    }
 }
 
 /// Returns the version that a rollback starts, if an `up` follows a `down`.

@@ -317,7 +317,7 @@ impl Run<'_> {
                     scope.nodes.first(),
                 )
                 .await?;
-                if stead_plan::access::has_new_checks(&before.job, &part.after.job) {
+                if part.restricts() {
                     stead_project::access::keep(&part.after, &mut before, true);
                     before.keeps_access = true;
                 }

@@ -79,6 +79,17 @@ pub(crate) async fn draft(
         && has_same_images
         && draft.preview.lines.iter().all(|it| it.effect == Effect::Unchanged)
     {
+        // The change has done nothing but open the app, as `-public` does.
+        if !undo.has_old_access {
+            let closing = Undo { has_old_access: true, ..undo.clone() };
+            let found =
+                Box::pin(self::draft(cx, session, record, &closing, expected_version)).await;
+            if let Ok((target, Some(old))) = found
+                && stead_plan::access::only_closes(&today.job, &old.0.version.job)
+            {
+                return Ok((target, Some(old)));
+            }
+        }
         let text = format!(
             "version {number} has the same code and values, and an undo keeps today's access \
              settings; hint: select an earlier version with -to, or pass -old-access"

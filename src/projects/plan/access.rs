@@ -244,11 +244,16 @@ pub fn has_new_checks(old: &Job, new: &Job) -> bool {
     let ([then, now], mut groups) = ([old, new].map(passwords), old.task_groups.iter());
     let has_wider_port = |group: &TaskGroup| {
         let today = ports::group_in(new, old, group);
-        ports::of(group).any(|it| ports::find(today, it).is_some() && ports::is_wider(today, it))
+        today.is_some() && ports::of(group).any(|it| ports::is_wider(today, it))
     };
     openings(new, old).iter().any(|it| it.lost.is_some())
         || !now.is_empty() && !then.is_subset(&now)
         || groups.any(has_wider_port)
+}
+
+/// Whether `new` has a restriction that `old` lacks, and admits nobody else.
+pub fn only_closes(old: &Job, new: &Job) -> bool {
+    has_new_checks(old, new) && !has_new_checks(new, old) && openings(old, new).is_empty()
 }
 
 /// Splits a tag into its key in [`Rules`] and its value.

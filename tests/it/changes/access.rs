@@ -28,6 +28,16 @@ fn a_rollback_keeps_the_protection_of_the_failed_change() {
 }
 
 #[test]
+fn a_failed_up_without_data_gives_the_old_code_its_restrictions() {
+    run("access", "failed");
+}
+
+#[test]
+fn an_undo_closes_a_public_port_and_a_domain_follows_a_rename_in_a_directory() {
+    run("access", "directory");
+}
+
+#[test]
 fn only_a_restore_reads_the_record_of_a_deleted_app() {
     run("access", "deleted");
 }

@@ -97,6 +97,41 @@ rolled_back() {
   done
 }
 
+add_public_address() {
+  ip address add 203.0.113.2/32 dev eth0
+  on_lan ip route add 203.0.113.2 dev eth0 src 203.0.113.9
+  restart_agent TERM
+}
+port_gives() { eventually prints "$1" on_lan sh -c 'curl -s -m 2 -o /dev/null -w "%{http_code}" http://203.0.113.2:8080/ || true'; }
+
+failed() {
+  add_public_address
+  site web
+  edit 'del(.volumes, .services.web.volumes) | .services.web |= (.ports = ["8080:80"] | .command[2] |= "mkdir /data; " + .)'
+  compose up -domain web=demo.internal -public web:8080
+  port_gives 200
+  edit '.services.web |= (.command = ["false"] | .["x-stead-login"] = true)'
+  exits 1 'previous version was restored' compose up -no-public 8080
+  port_gives 000
+  gets 401 stranger demo.internal
+  shows 'port 8080 \(private\)'
+}
+
+directory() {
+  add_public_address
+  site web
+  edit '.services.web |= (.ports = ["8080:80"] | .["x-stead-login"] = true)'
+  compose up -domain web=demo.internal
+  compose up -public web:8080
+  exits 0 'port 8080 +private.*was public' stead undo -yes demo
+  port_gives 000
+  rename app
+  compose up -yes
+  gets 401 stranger demo.internal
+  stead undo -yes demo
+  gets 401 stranger demo.internal
+}
+
 deleted() {
   site web
   compose up -domain web=demo.internal

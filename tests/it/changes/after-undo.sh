@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# An undo keeps its snapshot, brings back a deleted volume, and lets no script drop the access settings that it has kept.
+# An undo keeps its snapshot, brings back a deleted volume, and keeps today's access through a later edit.
 # agent: client { insecure_registries = ["http://127.0.0.1:5000"] }
 # shellcheck source=tests/it/changes/common.sh
 . "$HARNESS/../it/changes/common.sh"
@@ -14,7 +14,8 @@ compose up
 write b
 stead undo -yes demo
 has '1.0.0 on 1.0.0 a'
-exits 1 'risk: .*private' stead project env demo TITLE=new </dev/null
+stead project env demo TITLE=new </dev/null
+exits 0 'demo.internal \(private\)' stead app status demo
 
 compose down -v
 stead undo -yes -to 1 demo

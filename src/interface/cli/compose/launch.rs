@@ -284,9 +284,8 @@ async fn prepare(
     let last = deploy::remembered(client, &job.namespace, &job.id).await.map_err(failure)?;
     files.confirm_directory(job, &project.directory, last.as_ref())?;
     let mut request = request(launch, project, &job.namespace, client).await?;
-    if last.is_none() {
-        request.exposure = inputs.exposure(launch, project)?;
-    }
+    request.exposure =
+        if last.is_none() { inputs.exposure(launch, project)? } else { inputs.changes.clone() };
     if let Some(node) = deploy::locate(client, loaded, &request).await.map_err(failure)? {
         Box::pin(super::older_agent::warn_about_node(client, &node)).await;
         request.recreate.extend(prepare_images(launch, files, client, job, project, &node).await?);

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use stead_compose::convert::Options;
+use stead_compose::convert::{Domain, Options};
 use stead_compose::deploy::{Choices, Derived, Exposure, Plan};
 use stead_compose::reconstruct::is_reconstructed;
 use stead_compose::record::{Definition, Edit, Settings, Source, View};
@@ -34,6 +34,8 @@ pub(super) struct Inputs {
     pub(super) last: Option<View>,
     /// The rules of access that differ from the files. `None` if the agent has sent no record.
     pub(super) access_notes: Option<Vec<String>>,
+    /// The changes of the flags, with the domains and public ports that follow a renamed service.
+    pub(super) changes: Exposure,
 }
 
 impl ProjectArgs {
@@ -88,22 +90,47 @@ pub(super) async fn load(
         loaded = stored::load(&job.id, &definition).map_err(|it| project::rejected(&it))?;
         loaded.project.files = names;
     }
-    let mut inputs = Inputs { paths, files, definition, last, access_notes: None };
+    let mut inputs = Inputs {
+        paths,
+        files,
+        definition,
+        last,
+        access_notes: None,
+        changes: launch.exposure.clone(),
+    };
     let record = Record { client: &connection.client(), job: &job };
     if let Some(last) = &inputs.last
         && let Some(today) = record.access().await?
     {
+        if launch.services.is_empty() && !launch.choices.no_recreate {
+            let mut followed = last.definition.clone();
+            today.follow_renames(&loaded.project, &mut followed);
+            add_followed(&last.definition, &followed, &mut inputs.changes);
+        }
         let domains = &last.definition.domains;
         let domains = domains.iter().filter_map(|it| it.parse().ok()).collect();
         let mut options = Options { domains, ..Options::default() };
         // The plan reports an invalid flag.
-        drop(launch.exposure.apply(&loaded.project, &mut options));
+        drop(inputs.changes.apply(&loaded.project, &mut options));
         let domains: Vec<_> = options.domains.iter().map(ToString::to_string).collect();
         let access = today.follow(&loaded.project, &domains);
         access.apply(&mut loaded.project);
         inputs.access_notes = Some(access.notes());
     }
     Ok((loaded, inputs))
+}
+
+/// Adds the domains and ports that only `new` has to `changes`, unless a flag concerns them.
+fn add_followed(old: &Definition, new: &Definition, changes: &mut Exposure) {
+    let flags = changes.clone();
+    let domains = new.domains.iter().filter(|it| !old.domains.contains(it));
+    changes.domains.extend(domains.filter_map(|it| it.parse().ok()).filter(|it: &Domain| {
+        flags.removed_domains.is_empty()
+            && flags.domains.iter().all(|own| own.service != it.service && own.host != it.host)
+    }));
+    let public =
+        new.public.iter().filter(|it| flags.removed_public.is_empty() && !old.public.contains(it));
+    changes.public.extend(public.filter_map(|it| it.parse().ok()));
 }
 
 impl Inputs {
@@ -122,7 +149,7 @@ impl Inputs {
         let applies = |name: &String| selected.contains(name) && !launch.choices.no_recreate;
         options.domains.retain(|it| applies(&it.service));
         options.public.retain(|it| it.service.as_ref().map_or(launch.services.is_empty(), applies));
-        launch.exposure.apply(project, &mut options).map_err(failure)?;
+        self.changes.apply(project, &mut options).map_err(failure)?;
         Ok(Exposure { domains: options.domains, public: options.public, ..Exposure::default() })
     }
 

@@ -243,7 +243,14 @@ impl Ingress {
     }
 
     fn inherit(&self, record: NodeApiResult<Option<Record>>) -> bool {
-        let for_host = |record: Option<Record>| {
+        let for_host = |mut record: Option<Record>| {
+            // The source's files are newer than their copy in the record.
+            let id = self.server.as_ref().map(|it| it.raft().id());
+            if let Some(Record { settings, written, .. }) =
+                record.as_mut().filter(|it| Some(it.server) == id)
+            {
+                settings.retain(|it| !written.contains(&unit(&it.0)));
+            }
             let predates = || !stead_config::safe_defaults::shares_settings(&self.config.data_dir);
             let mut all =
                 record.map(|it| it.for_host(&self.config.name, predates())).unwrap_or_default();

@@ -66,6 +66,27 @@ impl Survey<'_> {
         all
     }
 
+    /// Like [`Self::of_job`], with the wider ports of earlier versions that still run.
+    pub(super) fn of_running(&self, job: &Job) -> Vec<Address> {
+        let (mut all, mut versions) = (self.of_job(job), BTreeSet::from([job.version]));
+        for alloc in self.state.allocs_by_job_non_terminal(&job.key()) {
+            let Some(old) = alloc.job.as_deref().filter(|it| versions.insert(it.version)) else {
+                continue;
+            };
+            let runs = |group: &str| {
+                let mut own = self.state.allocs_by_job_non_terminal(&job.key());
+                own.any(|it| it.task_group == group && it.version() == old.version)
+            };
+            for port in self.ports(old).into_iter().filter(|it| runs(&it.service)) {
+                if all.iter().all(|it| it.address != port.address || it.audience < port.audience) {
+                    all.retain(|it| it.address != port.address);
+                    all.push(port);
+                }
+            }
+        }
+        all
+    }
+
     pub(super) fn of_route(&self, info: &RouteInfo) -> Vec<Address> {
         let is_own = |name: &str| original_name(name) == info.name;
         let http: Vec<_> = self.routes.http.iter().filter(|it| is_own(&it.name)).collect();

@@ -52,7 +52,7 @@ pub(crate) async fn read(
             && !it.is_stopped()
             && (name.is_empty() || name == it.id)
     });
-    let mut access: Vec<_> = jobs.flat_map(|it| survey.of_job(it)).collect();
+    let mut access: Vec<_> = jobs.flat_map(|it| survey.of_running(it)).collect();
     let mut source = None;
     if name.is_empty() && request.allows(Permission::Node(Level::Read)) {
         let of_agent = routes.info.iter().filter(|it| is_of_agent(&it.namespace));
