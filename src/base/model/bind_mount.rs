@@ -3,6 +3,11 @@
 
 use serde_json::{Map, Value};
 
+/// Node attribute with the sources of written bind mounts that are on network shares, each between
+/// colons. A node has it if its other bind mounts keep their jobs while it is down.
+#[doc(hidden)]
+pub const SHARED_PATHS_ATTRIBUTE: &str = "unique.stead.shared_paths";
+
 /// A bind mount as written in a config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BindMount<'a> {

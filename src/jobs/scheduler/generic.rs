@@ -18,7 +18,7 @@ use super::outcome::Outcome;
 use super::placer::{Placement, Placer, SelectOptions};
 use super::reconcile::{Changes, PlaceRequest, Reconciler, StopRequest, reason};
 use super::replace::Successor;
-use super::{csi, reschedule, volume_claims};
+use super::{absence, csi, reschedule, volume_claims};
 
 /// Schedules an evaluation of a service or batch job.
 pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
@@ -164,6 +164,10 @@ impl<'a> PlanBuilder<'a> {
         }
         self.placer.required_nodes =
             volume_claims::required_nodes(self.input, &self.claims, &place.job, group, &place.name);
+        if self.placer.required_nodes.is_empty() {
+            let awaited = absence::required_node(self.input, &place.job, &place.name);
+            self.placer.required_nodes.extend(awaited);
+        }
         let selected = match &replaced {
             Some(old) => {
                 self.select_successor(&place.job, group, old, &options, !deployment.is_empty())

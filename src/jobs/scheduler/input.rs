@@ -210,6 +210,10 @@ impl NodeSet {
         &self.unmatched
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Node>> {
+        self.nodes.iter()
+    }
+
     /// Returns the number of nodes.
     pub fn len(&self) -> usize {
         self.nodes.len()

@@ -22,6 +22,8 @@
 
 #![warn(clippy::wildcard_enum_match_arm)]
 
+#[doc(hidden)]
+pub mod absence;
 pub mod assign;
 pub mod canary_data;
 pub mod constraint;

@@ -168,6 +168,27 @@ pub(crate) fn set_fault(client: &ClientContext, part: &str, fault: &str) -> bool
     set_attribute(client, &format!("{}{part}", drift::ATTRIBUTE_PREFIX), fault)
 }
 
+/// Tells the scheduler if the `source` of a written bind mount is on a network share.
+pub(crate) async fn note_share(
+    client: &ClientContext,
+    source: &std::path::Path,
+    real: std::path::PathBuf,
+) {
+    use stead_model::bind_mount::SHARED_PATHS_ATTRIBUTE;
+    let inspect = move || Ok::<_, std::io::Error>(crate::fingerprint::is_on_network_share(&real));
+    if !stead_sys::tasks::blocking(inspect).await.unwrap_or(false) {
+        return;
+    }
+    let entry = format!("{}:", source.display());
+    client.node_out.send_if_modified(|node| {
+        let known = node.attributes.get(SHARED_PATHS_ATTRIBUTE);
+        let Some(all) = known.filter(|it| !it.contains(&format!(":{entry}"))) else { return false };
+        let all = format!("{all}{entry}");
+        Arc::make_mut(node).attributes.insert(SHARED_PATHS_ATTRIBUTE.to_owned(), all);
+        true
+    });
+}
+
 /// Sets a node attribute, or removes it if `value` is empty. Returns whether it has changed.
 pub(crate) fn set_attribute(client: &ClientContext, name: &str, value: &str) -> bool {
     client.node_out.send_if_modified(|node| {

@@ -91,6 +91,9 @@ pub fn detect(config: &ClientConfig) -> Fingerprint {
     put(&mut found, storage);
     found.host_volumes = available_volumes(config);
     found.attributes.extend(volumes::attributes(config, &found.host_volumes));
+    if config.safe_defaults {
+        put(&mut found, vec![(stead_model::bind_mount::SHARED_PATHS_ATTRIBUTE, ":".to_owned())]);
+    }
     let selection = AddressSelection::of(config);
     for warning in selection.warnings() {
         tracing::warn!("{warning}");

@@ -230,6 +230,11 @@ pub(crate) async fn record(
         {
             written.push(real.clone());
         }
+        if let Ok((_, real)) = &found
+            && !(read_only || is_system(real) || source.starts_with(&client.settings.state_dir))
+        {
+            crate::exposure::note_share(client, &source, real.clone()).await;
+        }
         results.push((source, found.map(|(_, real)| real).map_err(|error| error.to_string())));
     }
     if is_running || results.iter().all(|(_, real)| real.is_ok()) {

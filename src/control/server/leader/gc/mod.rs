@@ -129,7 +129,8 @@ pub fn garbage(state: &State, retention: &Thresholds, now: Timestamp) -> Garbage
     }
     for node in state.nodes() {
         let since = Timestamp(node.status_updated_at.saturating_mul(1_000_000_000));
-        let idle = state.allocs_by_node_non_terminal(&node.id).next().is_none();
+        let idle = state.allocs_by_node_non_terminal(&node.id).next().is_none()
+            && !state.allocs_by_node(&node.id).any(|it| awaits_node(state, it));
         if node.status == NodeStatus::Down && is_old(since, retention.node, now) && idle {
             found.nodes.insert(node.id.clone());
         }
@@ -158,6 +159,16 @@ pub fn unneeded_keys(state: &State) -> impl Iterator<Item = &Arc<RootKey>> {
 pub fn old_keys(state: &State, retention: Nanos, now: Timestamp) -> Vec<KeyId> {
     let old = unneeded_keys(state).filter(|key| is_old(key.create_time, retention, now));
     old.map(|key| key.id.clone()).collect()
+}
+
+fn awaits_node(state: &State, alloc: &Allocation) -> bool {
+    let found = state.job(&alloc.job_key()).zip(state.node(&alloc.node_id));
+    let is_last = || {
+        state
+            .allocs_by_job(&alloc.job_key())
+            .all(|it| it.name != alloc.name || it.create_index <= alloc.create_index)
+    };
+    found.is_some_and(|(job, node)| stead_scheduler::absence::awaits(job, alloc, node)) && is_last()
 }
 
 fn is_old(since: Timestamp, retention: Nanos, now: Timestamp) -> bool {
@@ -239,6 +250,7 @@ fn evals(
             is_alloc_collectable(alloc, job, retention, now)
                 && !is_current_batch(alloc)
                 && !awaited.contains(&alloc.id)
+                && !awaits_node(state, alloc)
                 && !failures.allocs.contains(&alloc.id)
         };
         let gone: Vec<AllocId> = allocs

@@ -59,6 +59,32 @@ fn a_lost_instance_waits_for_its_node() {
 }
 
 #[test]
+fn an_instance_that_writes_a_local_bind_mount_waits_for_its_node() {
+    for (mount, shares, waits) in
+        [("/srv/a:/a", ":", true), ("/srv/a:/a:ro", ":", false), ("/srv/a:/a", ":/srv/a:", false)]
+    {
+        let (mut harness, mut group) = (cluster(None), group("db", 1, 100, 100));
+        group.tasks[0].driver = "docker".into();
+        group.tasks[0].config = serde_json::json!({ "volumes": [mount] }).as_object().cloned();
+        for id in harness.nodes.keys().cloned().collect::<Vec<_>>() {
+            harness.change_node(id.as_str(), |node| {
+                node.attributes.insert(bind_mount::SHARED_PATHS_ATTRIBUTE.into(), shares.into());
+                node.attributes.insert("driver.docker".into(), "1".into());
+            });
+        }
+        start(&mut harness, group);
+        let old = first_alive(&harness, "db");
+        let state = TaskState { started_at: Timestamp(1), ..Default::default() };
+        harness.change(&old.id, |it| it.task_states = [("main".to_owned(), state)].into());
+        assert_eq!(lose_node(&mut harness).is_complete(), !waits, "{mount} {shares}");
+        assert_eq!(harness.run("db").is_complete(), !waits);
+        harness.change_node(old.node_id.as_str(), |node| node.status = NodeStatus::Ready);
+        assert!(harness.run("db").is_complete());
+        assert_eq!(first_alive(&harness, "db").node_id == old.node_id, waits);
+    }
+}
+
+#[test]
 fn claims_outlive_allocations_and_a_renamed_group_until_they_are_released() {
     let mut harness = cluster(Some(VolumeLocality::Local));
     start(&mut harness, database("db", 1, false));
