@@ -136,7 +136,7 @@ impl Agent {
     /// Returns a snapshot of this server's own state, which needs no leader.
     pub(crate) async fn snapshot(&self, timeout: Duration) -> anyhow::Result<Bytes> {
         let socket = Socket::new(&self.socket, MAX_SNAPSHOT_BYTES, timeout);
-        Ok(socket.read(v1::snapshot().with("stale", "true").json()).await?)
+        Ok(socket.read(v1::snapshot().with("stale", "true").with("local", "true").json()).await?)
     }
 }
 

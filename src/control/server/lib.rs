@@ -44,6 +44,7 @@ pub mod dispatch;
 mod endpoint;
 mod error;
 pub mod gate;
+mod key_copies;
 pub mod leader;
 pub mod lease;
 mod management_token;
@@ -143,6 +144,8 @@ struct Inner {
     pauses: mpsc::Sender<Pause>,
     /// Allows one RSA key generation at a time.
     rsa_generation: Arc<Semaphore>,
+    /// See [`Server::lacks_key_copy`].
+    lacks_key_copy: tokio::sync::watch::Sender<bool>,
     /// The files that hold the management token.
     token_files: Mutex<Vec<PathBuf>>,
 }
@@ -161,6 +164,7 @@ impl Server {
             node_sets: NodeSets::default(),
             relaxed_volumes: false.into(),
             nodes_expire_from: i64::MIN.into(),
+            lacks_key_copy: tokio::sync::watch::Sender::default(),
             in_flight: tokio::sync::watch::Sender::default(),
             calls: node_calls::PendingCalls::default(),
             csi_locks: endpoint::csi::VolumeLocks::default(),

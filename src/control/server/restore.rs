@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use stead_model::acl::MAINTENANCE_NAMESPACE;
 use stead_model::acl::user::SESSIONS_PREFIX;
+use stead_model::acl::{MAINTENANCE_NAMESPACE, is_reserved_namespace};
 use stead_model::{Index, Manifest, StoredRow, Timestamp};
 use stead_state::records::{RECORD_TABLE, REMOVALS, REMOVED_NODES};
 use stead_state::restore::RestoreChunk;
@@ -18,10 +18,14 @@ use stead_sys::sort::Order as _;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Server, ServerError};
+use crate::secrets::Credential as _;
 use crate::{moved_data, secrets};
 
 /// Timeout for the loops to resume after a restore.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The tables of which nothing can be read without the snapshot's key.
+const ENCRYPTED_TABLES: [Table; 3] = [Table::RootKeys, Table::Variables, Table::AclTokens];
 
 /// A snapshot that has been validated.
 #[derive(Debug)]
@@ -30,6 +34,16 @@ pub struct Restorable {
     /// The root keys, re-encrypted for this cluster, and the tokens and nodes with decrypted
     /// secrets. Sorted by [`row_key`].
     decrypted: Vec<StoredRow>,
+    /// Set if the snapshot's key is not available. Describes each thing that is lost with it.
+    missing: Option<Vec<String>>,
+}
+
+impl Restorable {
+    /// Returns the encrypted parts that are left out for lack of the key.
+    #[doc(hidden)]
+    pub fn missing(&self) -> &[String] {
+        self.missing.as_deref().unwrap_or_default()
+    }
 }
 
 /// A pause of the leader's loops. It starts when `begun` is signalled and lasts until the sender of
@@ -72,7 +86,19 @@ impl Server {
         let keyring = self.keyring();
         let mut decrypted = Vec::new();
         let has_secrets = state.acl_tokens().next().is_some() || state.nodes().next().is_some();
-        if has_secrets || state.root_keys().next().is_some() {
+        let is_locked = secret.is_none()
+            && manifest.keyring.under_passphrase.is_none()
+            && !manifest.keyring.key_id.is_empty()
+            && keyring.unlock(&manifest.keyring, None).is_err();
+        // Another server would lose its own secrets, and get none in their place.
+        let missing = (is_locked && self.is_empty()).then(|| encrypted_parts(&state));
+        if missing.is_some() {
+            for node in state.nodes() {
+                let own = self.state().node(&node.id).map(|it| it.secret_id.clone());
+                let node = node.with_secret(own.unwrap_or_else(stead_sys::ids::uuid));
+                decrypted.push(stored(Table::Nodes, node.id.as_str(), &node)?);
+            }
+        } else if has_secrets || state.root_keys().next().is_some() {
             let with = keyring.unlock(&manifest.keyring, secret).map_err(ServerError::Keyring)?;
             for root_key in state.root_keys() {
                 let own = keyring.take_over(root_key, &with).map_err(ServerError::Keyring)?;
@@ -93,7 +119,14 @@ impl Server {
             moved_data::check(self, &state)?;
         }
         let unseen = if is_own { 0 } else { written_since(manifest.created, super::now()) };
-        Ok(Restorable { index: manifest.index + unseen, decrypted })
+        Ok(Restorable { index: manifest.index + unseen, decrypted, missing })
+    }
+
+    /// Whether the cluster has no job and no variable of its owner.
+    fn is_empty(&self) -> bool {
+        let state = self.state();
+        state.jobs().next().is_none()
+            && state.variables().all(|it| is_reserved_namespace(&it.metadata.key.namespace))
     }
 
     /// Replaces the state with a snapshot, streaming its rows from `rows`.
@@ -143,7 +176,11 @@ impl Server {
                 let found = snapshot.decrypted.binary_search_by_key(&row_key(&row), row_key);
                 found.map_or(row, |at| snapshot.decrypted[at].clone())
             };
-            let is_kept = |row: &StoredRow| !is_session(row) && !removes_member(row, &state);
+            let is_kept = |row: &StoredRow| {
+                let is_lost = snapshot.missing.is_some()
+                    && ENCRYPTED_TABLES.iter().any(|it| it.name() == row.0);
+                !is_lost && !is_session(row) && !removes_member(row, &state)
+            };
             let rows = chunk?.into_iter().filter(is_kept).map(own).collect();
             let part = RestoreChunk { id: id.to_owned(), number, rows };
             self.propose(Operation::Restore(RestoreStep::Rows(part))).await?;
@@ -151,6 +188,22 @@ impl Server {
         let end = RestoreStep::End { id: id.to_owned(), parts: number as usize + 1 };
         self.propose(Operation::Restore(end)).await.map(|proposed| proposed.index)
     }
+}
+
+/// Describes the rows of the [`ENCRYPTED_TABLES`].
+fn encrypted_parts(state: &State) -> Vec<String> {
+    let (own, internal): (Vec<_>, Vec<_>) = state
+        .variables()
+        .map(|it| &it.metadata.key)
+        .partition(|it| !is_reserved_namespace(&it.namespace));
+    let tokens = state.acl_tokens().map(|it| format!("the token {:?}", it.name));
+    let mut all: Vec<_> = own.iter().map(|it| format!("the variable {it}")).chain(tokens).collect();
+    all.extend(internal.first().map(|_| {
+        "any users, certificates, stored files of projects, Consul keys, and settings of backups, \
+         alerts and the ingress"
+            .to_owned()
+    }));
+    all
 }
 
 /// Returns whether a row is a session of the web UI. None is restored, because a snapshot cannot

@@ -303,3 +303,40 @@ fn restore_restarts_stopped_jobs_and_stops_newer_ones() {
         (!is_alive(&pid)).then_some(())
     });
 }
+
+#[test]
+fn an_empty_server_restores_a_snapshot_without_its_key_apart_from_the_secrets() {
+    if !require_root() {
+        return;
+    }
+    let (old, receiver) = (Agent::start(STEAD), crate::alerts::receiver::Receiver::start());
+    let file = old.dir().join("nightly.snap").display().to_string();
+    old.ok(&["alert", "add", "webhook", &receiver.url()]);
+    old.ok(&["var", "put", "nomad/jobs/notes", "password=one"]);
+    let template = "template {\ndestination = \"local/a\"\n\
+        data = \"{{ with nomadVar \\\"nomad/jobs/notes\\\" }}{{ .password }}{{ end }}\"\n}\nresources {";
+    let job = old.job("notes.hcl", &NOTES.replace("resources {", template));
+    old.ok(&["job", "run", "-detach", &job]);
+    for name in [&file, &format!("{file}.2")] {
+        old.ok(&["operator", "snapshot", "save", name]);
+    }
+    let notices = || receiver.alerts().iter().filter(|it| it["Subject"] == "snapshots").count();
+    eventually("the owner gets a notice", || (notices() > 0).then_some(()));
+
+    let new = Agent::with(STEAD, NODE_LOSS);
+    let output = new.as_root(&["operator", "snapshot", "restore", &file]);
+    let warning = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && warning.contains("nomad/jobs/notes"), "{warning}");
+    let waiting = eventually("the job waits on the new node", || {
+        let all = new.api("/v1/job/notes/allocations");
+        let waits = |it: &&serde_json::Value| it["TaskStates"].to_string().contains("Missing");
+        Some(all.as_array()?.iter().find(waits)?["ID"].as_str()?.to_owned())
+    });
+    new.ok(&["var", "put", "nomad/jobs/notes", "password=two"]);
+    assert_eq!(new.alloc_with("notes", "running"), waiting);
+
+    // It now has something to lose.
+    let output = new.as_root(&["operator", "snapshot", "restore", &file]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("this server has a different key"));
+    assert_eq!(notices(), 1);
+}

@@ -77,6 +77,10 @@ pub(crate) async fn save(cx: &Context, query: &Query, headers: &HeaderMap) -> Ha
     }
     // A cluster restored from this snapshot must publish the same keys.
     server.complete_rsa_keys().await;
+    // With `local`, the caller keeps the snapshot on this server, beside the key.
+    if passphrase.is_some() || !query.flag("local", false)? {
+        server.note_snapshot(passphrase.is_some()).await;
+    }
     let (body, digest) = run_blocking(move || {
         write_snapshot(&server, passphrase.as_deref()).map_err(|error| io_error(&error))
     })
@@ -151,13 +155,18 @@ pub(crate) async fn restore(cx: &Context, request: Request<Body>) -> HandlerResu
         })
     })
     .await?;
+    let missing = restorable.missing().join("\n");
     let (batches, rows) = mpsc::channel(1);
     let reading = stead_sys::tasks::spawn_blocking(move || send_batches(&file, &batches));
     let restored = server.restore(restorable, rows).await;
     // The reader exits when the receiver is dropped.
     drop(reading.await);
     restored?;
-    Ok(Body::empty().into_response())
+    if !missing.is_empty() {
+        tracing::warn!(missing, "restored a snapshot without its key, and so without its secrets");
+    }
+    // Nomad's clients ignore the body.
+    Ok(Body::from(missing).into_response())
 }
 
 async fn spool_upload(server: &Server, body: Body) -> io::Result<File> {

@@ -5,6 +5,7 @@ pub(super) mod clocks;
 pub(super) mod deliver;
 mod disks;
 pub(super) mod journal;
+mod key;
 mod recovery;
 mod scan;
 
@@ -46,6 +47,7 @@ async fn run(cx: &Alerts, store: &Store, config: &Config, changes: &WatchGuard) 
                 disks::watch(cx, store),
                 clocks::watch(cx, store),
                 recovery::watch(cx, store),
+                key::watch(cx, store),
                 cx.journal.keep_saved(store),
             );
         }

@@ -22,6 +22,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 /// The current state is discarded on every server. Running allocations that are in the snapshot
 /// keep running, others are stopped, and missing ones are started. Nothing changes if the snapshot
 /// is corrupt, its keys cannot be decrypted, or it would separate a job from data that has moved.
+/// An empty server restores a snapshot without a passphrase even if its key is lost, without the secrets.
 /// Volumes keep their data, so a job whose image is older in the snapshot stays stopped.
 ///
 /// Example:
@@ -59,11 +60,21 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let restored = async {
         let sent = client.upload(&v1::restore_snapshot(), body).await;
         let mut chunks = sent?;
-        while chunks.next().await?.is_some() {}
-        Ok(())
+        let mut body = Vec::new();
+        while let Some(chunk) = chunks.next().await? {
+            body.extend_from_slice(&chunk);
+        }
+        Ok(body)
     };
-    restored.await.map_err(failed(context))?;
+    let missing = restored.await.map_err(failed(context))?;
     output::line("Snapshot Restored");
+    if !missing.is_empty() {
+        output::warning(format!(
+            "without the snapshot's key, these were not restored, and the jobs that need them wait:\n{}\n\
+             hint: set new values, or restore again with `-passphrase-file key-encryption.key`",
+            String::from_utf8_lossy(&missing)
+        ));
+    }
     for key in &stopped {
         output::warning(format!(
             "job {} stays stopped, because its data is newer than its code",
