@@ -20,7 +20,7 @@ use stead_state::State;
 
 use super::incidents::{incidents, is_oom_kill};
 use super::outages::{Outage, outages};
-use super::seconds;
+use super::{absence, seconds};
 use crate::event::{Alert, Event, Terms, job_subject};
 use crate::ledger::{Finding, Ledger};
 
@@ -45,6 +45,7 @@ const WAITING_GRACE: i64 = 900;
 /// Records the problems of all jobs. Those of a periodic or dispatched run belong to its parent.
 pub fn scan_jobs(ledger: &mut Ledger, state: &State, now: i64) {
     let (mut findings, mut rollbacks, mut exits) = (Vec::new(), Vec::new(), Vec::new());
+    let waiting = absence::waiting(state);
     // The operator sees the result of a one-off container.
     for job in state.jobs().filter(|job| !job.stop && !stead_model::project::is_one_off(job)) {
         let id = if job.parent_id.is_empty() { &job.id } else { &job.parent_id };
@@ -57,7 +58,13 @@ pub fn scan_jobs(ledger: &mut Ledger, state: &State, now: i64) {
         if muted_until < now {
             let failing = scan.crash_loop().or_else(|| scan.unhealthy());
             findings.extend([failing, scan.oom_kill(), scan.deployment()]);
-            findings.extend([scan.periodic_run(), scan.placement()]);
+            // The alert of the absent node names the job.
+            let placement = if waiting.contains(&job.key()) {
+                scan.ongoing(Event::PlacementFailed)
+            } else {
+                scan.placement()
+            };
+            findings.extend([scan.periodic_run(), placement]);
             rollbacks.extend(scan.rollbacks());
         }
     }

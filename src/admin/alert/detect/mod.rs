@@ -5,6 +5,7 @@
 //!
 //! Pure: no I/O, clock or randomness.
 
+mod absence;
 pub(crate) mod clocks;
 pub mod disks;
 mod incidents;
@@ -53,7 +54,8 @@ pub fn scan_nodes(ledger: &mut Ledger, state: &State, servers: &[ServerContact],
     });
     let lost = |name: &str, detail: &str, grace: i64| {
         let title = format!("Node {name} is unreachable");
-        Finding { alert: Alert::new(Event::NodeLost, &subject(name), &title, detail), grace }
+        let detail = absence::describe(state, name) + detail;
+        Finding { alert: Alert::new(Event::NodeLost, &subject(name), &title, &detail), grace }
     };
     // `clocks::scan` ends these problems.
     let names = state.nodes().map(|it| &it.name).chain(servers.iter().map(|it| &it.name));
@@ -72,7 +74,7 @@ pub fn scan_nodes(ledger: &mut Ledger, state: &State, servers: &[ServerContact],
         // A host that was installed again has a new node with the old name.
         let is_replaced =
             || state.nodes().any(|it| it.name == node.name && it.status == NodeStatus::Ready);
-        if matches!(node.status, NodeStatus::Down | NodeStatus::Disconnected) && !is_replaced() {
+        if absence::is_absent(state, node) {
             let detail = if node.attributes.contains_key(fencing::LEAVING) {
                 "Its agent was stopped. Start it, or see `journalctl -u stead` on the node."
             } else {
@@ -115,6 +117,20 @@ fn seconds(time: stead_model::Timestamp) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_of_several_reboots_is_reported_and_ends() {
+        let (mut ledger, state) = (Ledger::default(), State::default());
+        for start in [0, 100, 200] {
+            for (now, is_reachable, active) in [(0, false, 0), (30, false, 1), (60, true, 0)] {
+                let server =
+                    ServerContact { name: "a".to_owned(), is_reachable: Some(is_reachable) };
+                scan_nodes(&mut ledger, &state, &[server], start + now);
+                assert_eq!(ledger.active().len(), active, "at {}", start + now);
+            }
+        }
+        assert_eq!(ledger.recent().len(), 3);
+    }
 
     #[test]
     fn a_lost_server_recovers_only_when_it_responds() {

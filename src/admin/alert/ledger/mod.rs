@@ -36,6 +36,8 @@ use crate::event::{Alert, Event, Severity, line};
 const FLAP_WINDOW: i64 = 3_600;
 /// Time for which a flapping problem must be absent before it is resolved.
 const FLAP_HOLD: i64 = 1_800;
+/// Number of times in a row that a node can be absent, as for reboots, before that counts as flapping.
+const FREE_ABSENCES: u64 = 5;
 /// Time after which an open problem is sent again.
 const REMINDER_INTERVAL: i64 = 7 * 86_400;
 /// Titles of one problem that are sent. Later ones wait for its reminder.
@@ -129,6 +131,13 @@ struct Problem {
 impl Problem {
     fn is(&self, event: Event, subject: &str) -> bool {
         self.alert.event == event && self.alert.subject == subject
+    }
+
+    /// Returns the time for which it must be absent before it is resolved.
+    fn hold(&self) -> i64 {
+        let is_absence =
+            self.alert.event == Event::NodeLost && self.alert.subject.starts_with("node ");
+        if self.count == 1 || (is_absence && self.count <= FREE_ABSENCES) { 0 } else { FLAP_HOLD }
     }
 
     fn entry(&self, phase: Phase, now: i64) -> Entry {
@@ -254,7 +263,7 @@ impl Ledger {
         let mut due = Vec::new();
         for problem in &mut self.problems {
             if let Status::Clearing(since) = problem.status
-                && (problem.count == 1 || now - since >= FLAP_HOLD)
+                && now - since >= problem.hold()
             {
                 problem.status = Status::Resolved(now);
                 due.push(problem.entry(Phase::Resolved, now));
