@@ -28,6 +28,16 @@ fn a_server_moves_under_load_although_each_phase_is_killed() {
 }
 
 #[test]
+fn a_server_moves_with_all_that_its_apps_have() {
+    scenario("inventory", None);
+}
+
+#[test]
+fn a_short_absence_costs_nothing_later() {
+    scenario("absence", None);
+}
+
+#[test]
 fn commands_work_through_a_jump_host() {
     scenario("address", None);
 }

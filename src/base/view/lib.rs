@@ -45,6 +45,8 @@ mod port;
 pub mod reach;
 mod scaling;
 mod scheduling;
+#[doc(hidden)]
+pub mod server_move;
 mod standby;
 mod start;
 pub mod status;

@@ -21,8 +21,9 @@ const QUEUED_MESSAGES: usize = 4;
 const PIPE_BYTES: i32 = 1 << 20;
 const STACK_BYTES: usize = 8 << 20;
 
-/// Runs the child process.
+/// Runs the child process. Its further arguments are paths that are not a part of any tree.
 pub fn main() -> ExitCode {
+    stead_sys::tree::hide(std::env::args_os().skip(2));
     process(Header::message, run)
 }
 

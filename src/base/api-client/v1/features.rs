@@ -76,6 +76,8 @@ routes! {
     check_updates() = PUT "updates/check" -> ImageUpdates;
     moves() = GET "moves" -> Vec<Move>;
     start_move() = PUT "moves" -> Move;
+    server_inventory() = GET "moves/server" -> server_move::Inventory;
+    begin_server_move() = PUT "moves/server" -> Ignored;
     cancel_move() = PUT "moves/cancel" -> Move;
     discard_move() = PUT "moves/discard" -> Move;
     failovers() = GET "failovers" -> Vec<Failover>;

@@ -68,6 +68,20 @@ impl Found {
     }
 }
 
+/// The names that [`hide`] has hidden, each with its directory.
+static HIDDEN: std::sync::OnceLock<Vec<(InodeId, OsString)>> = std::sync::OnceLock::new();
+
+/// Omits `paths` from all listings of this process, which must be one that only copies trees. Only
+/// the first call has an effect.
+#[doc(hidden)]
+pub fn hide(paths: impl Iterator<Item = OsString>) {
+    let locate = |path: OsString| {
+        let path = Path::new(&path);
+        Some((Entry::root(path.parent()?).ok()?.id(), path.file_name()?.to_owned()))
+    };
+    HIDDEN.get_or_init(|| paths.filter_map(locate).collect());
+}
+
 impl Entry {
     fn new(file: File) -> io::Result<Self> {
         Ok(Self { meta: file.metadata()?, file })
@@ -170,6 +184,9 @@ impl Entry {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(error),
         };
+        if let Some(hidden) = HIDDEN.get() {
+            names.retain(|name| !hidden.iter().any(|it| it.0 == self.id() && it.1 == *name));
+        }
         names.sort_unstable();
         Ok(names)
     }

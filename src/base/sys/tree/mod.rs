@@ -18,5 +18,5 @@ mod walk;
 
 pub use attributes::{Attributes, XattrPolicy};
 pub use copy::{copy, copy_attributes};
-pub use entry::{ChangeTime, Entry, Found, InodeId, Shape};
+pub use entry::{ChangeTime, Entry, Found, InodeId, Shape, hide};
 pub use walk::{MAX_DEPTH, Visit, located};

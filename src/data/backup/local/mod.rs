@@ -27,3 +27,9 @@ pub mod uses;
 pub mod vacate;
 
 pub use crate::compat::subset;
+
+/// Returns the relative paths of the outermost mounts and subvolumes below `root`. Blocks.
+#[doc(hidden)]
+pub fn nested_paths(root: &std::path::Path) -> std::io::Result<Vec<std::path::PathBuf>> {
+    Ok(nested::find(root, &[])?.into_iter().map(|it| it.offset.into()).collect())
+}

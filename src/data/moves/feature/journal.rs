@@ -1,9 +1,10 @@
 //! The stored form of a move.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use stead_backup::details::Directory;
 use stead_backup::pins::UPGRADE_HINT;
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
@@ -16,6 +17,7 @@ use stead_view::{Move, MoveRequest};
 
 use super::leader::constraints::Substitution;
 use super::leader::images::Pin;
+use super::leader::server::Seal;
 
 const PREFIX: &str = "moves/";
 
@@ -49,6 +51,18 @@ pub(super) struct Item {
     /// Whether it is a file of a project, which the destination's own version cannot stand in for.
     #[serde(default)]
     pub is_project_file: bool,
+    /// Whether it moves with its server, even if no task writes or uses it.
+    #[serde(default)]
+    pub is_whole: bool,
+    /// The relative paths within it that move by themselves, or not at all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cuts: Vec<PathBuf>,
+    /// Whether the destination's version of a cut may be in use.
+    #[serde(default)]
+    pub has_foreign_cut: bool,
+    /// The directories above it, from the top down, for those that the destination lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parents: Vec<Directory>,
 }
 
 impl Item {
@@ -62,7 +76,24 @@ impl Item {
             is_file: false,
             is_new: false,
             is_project_file: false,
+            is_whole: false,
+            cuts: Vec::new(),
+            has_foreign_cut: false,
+            parents: Vec::new(),
         }
+    }
+
+    pub(super) fn cut(&mut self, offset: &Path, is_foreign: bool) {
+        self.has_foreign_cut |= is_foreign;
+        if !self.cuts.iter().any(|it| offset.starts_with(it)) {
+            self.cuts.retain(|it| !it.starts_with(offset));
+            self.cuts.push(offset.to_owned());
+        }
+    }
+
+    /// Returns the paths of its cuts, if it is at `root`.
+    pub(super) fn cuts_below<'a>(&'a self, root: &'a Path) -> impl Iterator<Item = PathBuf> + 'a {
+        self.cuts.iter().map(|it| root.join(it))
     }
 
     pub(super) fn volume(&self) -> Option<&HostVolume> {
@@ -104,7 +135,7 @@ pub(super) struct Journal {
     pub request: MoveRequest,
     pub source: NodeId,
     pub target: NodeId,
-    /// The data to copy. No item is within another.
+    /// The data to copy. No item is within another, apart from its cuts.
     pub items: Vec<Item>,
     /// The names of the static volumes within the items.
     pub static_volumes: Vec<String>,
@@ -129,6 +160,15 @@ pub(super) struct Journal {
     /// After `Undo`, the IDs of the source's volumes. `None` if the source was lost.
     #[serde(default)]
     pub resumed: Option<Vec<String>>,
+    /// The paths that a move of the whole server has compared, or copies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub seals: Vec<Seal>,
+    /// The groups that were not working on the source, by job.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub broken: Vec<(JobKey, String)>,
+    /// The names of the items whose newer version on a standby a failover would replace.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub edited: Vec<String>,
 }
 
 impl Journal {

@@ -8,11 +8,13 @@ use std::io;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use stead_backup::details::Directory;
 use stead_transfer::message::{HEADER_BYTES, Header, Message};
 use stead_update::feature::ImageQuery;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::journal::Item;
+use super::node::scan::Tree;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Call {
@@ -29,6 +31,8 @@ pub(super) enum Action {
     InspectSource(Vec<Item>),
     /// Inspects the path of each item on the destination.
     InspectTarget(Vec<Item>),
+    /// Returns the node's time in Unix nanoseconds, and a later summary of each tree.
+    Scan(Vec<Tree>),
     /// Returns the image that a task has on the node.
     Image(ImageQuery),
     /// Starts the source's worker. Returns the size of each item.
@@ -80,7 +84,7 @@ pub(super) enum Found {
     Data(Data),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Data {
     /// The path without symlinks.
     pub real: PathBuf,
@@ -90,6 +94,15 @@ pub(super) struct Data {
     pub identity: String,
     /// SHA-256 of a read-only file, or of the listing of a read-only directory.
     pub digest: Option<[u8; 32]>,
+    /// The latest modification time of the files in that digest, in Unix seconds.
+    #[serde(default)]
+    pub modified: i64,
+    /// The relative paths of the mounts and subvolumes in an item that moves with its server.
+    #[serde(default)]
+    pub mounts: Vec<PathBuf>,
+    /// See [`Item::parents`].
+    #[serde(default)]
+    pub parents: Vec<Directory>,
 }
 
 /// Reads one message of a worker.

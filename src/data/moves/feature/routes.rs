@@ -16,7 +16,7 @@ use stead_view::{Move, MoveRequest};
 
 use super::failover::routes as failovers;
 use super::journal::{Journal, Step};
-use super::leader::plan;
+use super::leader::{plan, server};
 use super::{Moves, node};
 use crate::feature::conflict;
 
@@ -33,6 +33,10 @@ pub(super) const ALL: &[Route<Moves>] = routes! { |cx: Moves, r|
         => respond(&failovers::start(cx, &cx.store()?, decode(r.body)?).await?);
     Get "moves", Operator(Read), Leader => respond(&list(cx, &cx.store()?, r.param("id"))?);
     Put "moves", Management, Leader => respond(&start(cx, &cx.store()?, r).await?);
+    Get "moves/server", Management, Leader
+        => respond(&server::inventory(cx, &cx.store()?, &decode(r.param("request").as_bytes())?).await?);
+    Put "moves/server", Management, Leader
+        => respond(&server::begin(cx, &cx.store()?, &decode(r.body)?).await?);
     Put "moves/cancel", Management, Leader
         => respond(&cancel(cx, &cx.store()?, r.param("id")).await?);
     Put "moves/discard", Management, Leader
@@ -135,8 +139,7 @@ fn view(cx: &Moves, journal: &Journal) -> Move {
 async fn start(cx: &Moves, store: &Store, http: FeatureRequest<'_>) -> NodeApiResult<Option<Move>> {
     let request: &MoveRequest = &decode(http.body)?;
     let _lock = cx.requests.lock().await;
-    let (ended, open): (Vec<_>, Vec<_>) =
-        Journal::list(store)?.into_iter().partition(|journal| journal.step == Step::Done);
+    let open = Journal::list(store)?;
     let busy = |other: &Journal| {
         let text = format!("move {} has not ended", other.view.id);
         Error::conflict(text).hint("see `stead volume moves list`").into()
@@ -162,6 +165,14 @@ async fn start(cx: &Moves, store: &Store, http: FeatureRequest<'_>) -> NodeApiRe
     if request.dry_run {
         return Ok(Some(journal.view));
     }
+    journal.no_trash = http.param("no_trash") == "true";
+    submit(cx, store, journal).await.map(Some)
+}
+
+/// Stores a planned move, which the leader then runs. The caller holds `requests`.
+pub(super) async fn submit(cx: &Moves, store: &Store, mut journal: Journal) -> NodeApiResult<Move> {
+    let (ended, open): (Vec<_>, Vec<_>) =
+        Journal::list(store)?.into_iter().partition(|journal| journal.step == Step::Done);
     if open.len() >= MAX_OPEN_MOVES {
         let text = format!("{MAX_OPEN_MOVES} moves are running or keep an old copy");
         let hint = "see `stead volume moves list`";
@@ -170,10 +181,9 @@ async fn start(cx: &Moves, store: &Store, http: FeatureRequest<'_>) -> NodeApiRe
     for old in &ended[..ended.len().saturating_sub(MAX_ENDED_MOVES - 1)] {
         old.delete(store).await?;
     }
-    journal.no_trash = http.param("no_trash") == "true";
     journal.view.id = stead_sys::ids::uuid().chars().take(ID_LENGTH).collect();
     Move::RUNNING.clone_into(&mut journal.view.status);
     cx.live(&journal.view.id).is_requested.store(true, Ordering::Relaxed);
     journal.save(store).await?;
-    Ok(Some(journal.view))
+    Ok(journal.view)
 }

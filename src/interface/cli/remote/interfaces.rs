@@ -19,7 +19,7 @@ const PUBLIC_PORTS: &str = "client.public_ports";
 /// The addresses of a host, by interface.
 type Links = BTreeMap<String, Vec<IpAddr>>;
 
-fn read(host: &Destination, shell: &mut Shell) -> Result<Links, Failure> {
+pub(super) fn read(host: &Destination, shell: &mut Shell) -> Result<Links, Failure> {
     let text = shell.output("list the interfaces", "ip -o address show").map_err(failed(host))?;
     let mut links = Links::new();
     for line in text.lines() {

@@ -4,6 +4,7 @@
 pub(crate) mod cluster;
 pub(crate) mod install;
 mod interfaces;
+pub(crate) mod inventory;
 pub(crate) mod join;
 pub(crate) mod server_move;
 mod settings;

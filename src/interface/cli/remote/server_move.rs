@@ -7,6 +7,7 @@
 //! Each step is a command on one of the hosts, and does nothing once its goal is met. A run stores
 //! no progress, and the cluster works between any two steps.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,6 +24,7 @@ use stead_view::status::ClientStatus;
 
 use super::cluster::{text, wait};
 use super::install::{Target, payloads, print};
+use super::inventory::{self, Choices, KEEP_ALIVE};
 use super::settings::{self, Scope, Transfer};
 use super::{Login, confirm, failed, join, password, prompts};
 use crate::connection::Connection;
@@ -36,9 +38,6 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// A step outlives an interrupted command, so the next command waits for it.
 const LOCK: &str = "exec 9>/run/stead-move.lock; flock -n 9 || \
     until echo Waiting for the step of an earlier command; flock -w 60 9; [ $? != 1 ]; do :; done";
-/// The shell treats a long silence as a lost connection.
-const KEEP_ALIVE: &str =
-    "while sleep 300 >/dev/null 2>&1; do echo Still running; done & trap 'kill $!' EXIT";
 /// Deletes the block that `setup -join` has written.
 const DELETE_JOIN: &str = "sed -i '/^  server_join {$/,/^  }$/d' /etc/stead/stead.hcl";
 const LIST_SHARES: &str = "findmnt -ln -o TARGET \
@@ -47,8 +46,8 @@ const LIST_SHARES: &str = "findmnt -ln -o TARGET \
 /// Move the only server to a new host, with its settings, jobs and data
 ///
 /// Installs stead on the new host with your `ssh` program, joins it, moves each job with its images
-/// and volumes, and makes the new host the only voter. The old host forwards visitors until you
-/// repeat the command with -retire. If the command is interrupted, its current step continues; run
+/// and data, and makes the new host the only voter. The old host forwards visitors until you repeat
+/// the command with -retire, which refuses while that host has data that the new one lacks. If the command is interrupted, its current step continues; run
 /// it again to resume.
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
@@ -67,6 +66,11 @@ pub(crate) struct Args {
     /// Move the content of static volumes and host paths on the new host to the trash first
     #[arg(long)]
     overwrite: bool,
+    #[command(flatten)]
+    choices: Choices,
+    /// ID of a job with `raw_exec` tasks that may start on the new host; repeatable
+    #[arg(long, value_name = "JOB")]
+    start: Vec<String>,
     /// After the move, turn stead off on the old host and remove it from the cluster; its files stay
     #[arg(long)]
     retire: bool,
@@ -154,8 +158,8 @@ pub(crate) fn run(args: &Args, connection: &Connection) -> Outcome {
         return retire(args, &mut old, &mut new);
     }
     let (source, peers) = (old.server()?, old.get(&v1::raft())?.servers);
-    let member =
-        new.identity()?.map(|it| it.server).filter(|id| peers.iter().any(|it| it.id == *id));
+    let joined = new.identity()?.filter(|own| peers.iter().any(|it| it.id == own.server));
+    let member = joined.as_ref().map(|it| it.server.clone());
     if member.as_ref() == Some(&source.server) {
         return Err(Failure::new(format!("{} is the same server as {}", new.host, old.host)));
     }
@@ -179,6 +183,7 @@ pub(crate) fn run(args: &Args, connection: &Connection) -> Outcome {
         print(&format!("- install stead on {}, and replicate the state and the keys", new.host));
     }
     print_plan(&mut old, &new, &settings)?;
+    let broken = check_data(args, &mut old, &mut new, &source, joined.as_ref())?;
     if !args.proceeds()? {
         return Ok(0);
     }
@@ -190,7 +195,7 @@ pub(crate) fn run(args: &Args, connection: &Connection) -> Outcome {
     } else {
         new = install(args, &mut old, new, &source, &settings)?;
     }
-    hand_over(args, &mut new, &source)?;
+    hand_over(args, &mut new, &source, &broken)?;
     print(&format!(
         "==> The server has moved to {}. {} forwards visitors to it. Next:\n\
          - run `stead doctor` on the new host, and point your DNS records at it\n\
@@ -224,6 +229,34 @@ fn print_plan(old: &mut Login, new: &Login, settings: &Transfer) -> Result<(), F
         }
     }
     Ok(())
+}
+
+/// Prints the data that moves and stays, and fails if the move would. Returns the jobs that are broken.
+fn check_data(
+    args: &Args,
+    old: &mut Login,
+    new: &mut Login,
+    source: &Identity,
+    joined: Option<&Identity>,
+) -> Result<BTreeSet<String>, Failure> {
+    let Some(from) = &source.node else { return Ok(BTreeSet::new()) };
+    let request = args.choices.request(from, joined.and_then(|it| it.node.as_deref()));
+    let found = inventory::read(old, &request).map_err(|failure| {
+        if source.version == env!("CARGO_PKG_VERSION") {
+            return failure;
+        }
+        failure
+            .hint(format!("it runs stead {}; upgrade it first with `stead setup`", source.version))
+    })?;
+    let mut problems = inventory::print_plan(&found, new, args.overwrite)?;
+    inventory::print_left(&found, &request);
+    // The step of an earlier command may be filling those paths.
+    problems.retain(|_| joined.is_none());
+    problems.extend(inventory::blockers(&found, &args.start));
+    if problems.is_empty() {
+        return Ok(found.broken);
+    }
+    Err(Failure::new(format!("nothing was changed, because of this:\n{}", problems.join("\n"))))
 }
 
 /// Fails if a job would start on an empty directory in place of a network share.
@@ -277,15 +310,21 @@ fn install(
     Ok(Login { host: target.host, shell: target.staged.shell })
 }
 
-fn hand_over(args: &Args, new: &mut Login, source: &Identity) -> Result<(), Failure> {
+fn hand_over(
+    args: &Args,
+    new: &mut Login,
+    source: &Identity,
+    broken: &BTreeSet<String>,
+) -> Result<(), Failure> {
     let own = new.server()?;
     if let Some(node) = source.node.as_deref().map(ShellWord) {
         print("==> Moving the jobs");
         new.stead(&format!(
-            "server adopt {} {node}",
-            if args.overwrite { "-overwrite" } else { "" }
+            "server adopt {}{} {node}",
+            if args.overwrite { "-overwrite" } else { "" },
+            args.choices.flags()
         ))?;
-        wait(AGENT_TIMEOUT, Duration::ZERO, || check_running(new, source))?;
+        wait(AGENT_TIMEOUT, Duration::ZERO, || check_running(new, source, broken))?;
         print("==> Draining the old host");
         // A system job may be the proxy that forwards the visitors.
         new.stead(&format!("node drain -enable -ignore-system {node}"))?;
@@ -302,8 +341,12 @@ fn hand_over(args: &Args, new: &mut Login, source: &Identity) -> Result<(), Fail
     Ok(())
 }
 
-/// Fails if a service is down, or a system job runs only on the old host.
-fn check_running(new: &mut Login, source: &Identity) -> Result<(), Failure> {
+/// Fails if a service is down, or a system job runs only on the old host, unless it was `broken` before.
+fn check_running(
+    new: &mut Login,
+    source: &Identity,
+    broken: &BTreeSet<String>,
+) -> Result<(), Failure> {
     for job in new.get(&v1::job_reports().namespace("*"))? {
         let up: u64 = ["running", "complete"].iter().filter_map(|it| job.counts.get(*it)).sum();
         let is_on_source = job.node_ids.iter().any(|it| Some(it) == source.node.as_ref());
@@ -312,7 +355,7 @@ fn check_running(new: &mut Login, source: &Identity) -> Result<(), Failure> {
             "system" if is_on_source => 2,
             _ => 0,
         };
-        if !job.stop && up < wanted {
+        if !job.stop && up < wanted && !broken.contains(&job.id) {
             return Err(Failure::new(format!("job {} does not run on {}", job.id, new.host)).hint(
                 "`stead job status` has the cause; fix or stop the job, and run the command again",
             ));
@@ -322,8 +365,13 @@ fn check_running(new: &mut Login, source: &Identity) -> Result<(), Failure> {
 }
 
 /// Fails unless the cluster works without the old host.
-fn check_moved(args: &Args, new: &mut Login, source: &Identity) -> Result<(), Failure> {
-    let own = new.server()?.server;
+fn check_moved(
+    args: &Args,
+    new: &mut Login,
+    source: &Identity,
+    is_up: bool,
+) -> Result<(), Failure> {
+    let Identity { server: own, node, .. } = new.server()?;
     let allocs = new.get(&v1::allocs().namespace("*"))?;
     let has_jobs = allocs.iter().any(|it| {
         Some(&it.node_id) == source.node.as_ref()
@@ -337,7 +385,14 @@ fn check_moved(args: &Args, new: &mut Login, source: &Identity) -> Result<(), Fa
     if has_jobs || votes || own == source.server {
         return Err(not_moved());
     }
-    check_running(new, source)?;
+    // An earlier command has checked this before it stopped the old host.
+    if let Some(from) = source.node.as_deref().filter(|_| is_up) {
+        let request = args.choices.request(from, node.as_deref());
+        let found = inventory::read(new, &request)?;
+        check_running(new, source, &found.broken)?;
+        inventory::check_verified(&found)?;
+        inventory::print_left(&found, &request);
+    }
     let mut data = new.get(&v1::node_data())?;
     data.retain(|it| Some(it.node_id.as_str()) == source.node.as_deref() && !args.leave_volumes);
     data.first().map_or(Ok(()), |it| {
@@ -354,13 +409,15 @@ fn retire(args: &Args, old: &mut Login, new: &mut Login) -> Outcome {
     new.identity()?.ok_or_else(not_moved)?;
     let peers = new.get(&v1::raft())?.servers;
     let is_peer = |own: &Identity| peers.iter().any(|it| it.id == own.server);
-    let source = if let Some(running) = old.identity()? {
+    let running = old.identity()?;
+    let is_up = running.is_some();
+    let source = if let Some(running) = running {
         Some(running).filter(is_peer).ok_or_else(not_moved)?
     } else {
         let record = old.output("identify the host", &format!("cat {RETIRED_FILE} || true"))?;
         stead_sys::json::from_str(&record).or_else(|_| old.server())?
     };
-    check_moved(args, new, &source)?;
+    check_moved(args, new, &source, is_up)?;
     print(&format!(
         "- stop and disable stead on {}, which then serves no visitors\n\
          - remove its server and its node from the cluster",

@@ -9,10 +9,12 @@ use std::time::Duration;
 use serde_json::json;
 use stead_api_client::v1;
 use stead_sys::clock;
+use stead_view::server_move::ServerMove;
 use stead_view::{JobReport, Move, MoveRequest};
 
 use crate::client::{Client, ClientError};
 use crate::exit::{Failure, Outcome};
+use crate::remote::inventory::Choices;
 use crate::request::failed;
 use crate::{mesh, moves, output};
 
@@ -29,6 +31,8 @@ pub(crate) struct Args {
     /// Move the content of static volumes and host paths on this node to the trash first
     #[arg(long)]
     overwrite: bool,
+    #[command(flatten)]
+    choices: Choices,
 }
 
 /// Whether the job may run again, and not on every node.
@@ -40,6 +44,7 @@ pub(crate) fn is_movable(job: &JobReport) -> bool {
 pub(super) async fn run(args: Args, client: &Client) -> Outcome {
     let agent = client.call(v1::agent(), CONTEXT).await?;
     let to = agent.node_id().ok_or_else(|| Failure::new("this agent is not a client"))?.to_owned();
+    let whole = args.choices.request(&args.node, Some(&to));
     let all =
         MoveRequest { from: args.node, to, overwrite: args.overwrite, ..MoveRequest::default() };
     for earlier in client.call(v1::moves(), CONTEXT).await? {
@@ -50,7 +55,7 @@ pub(super) async fn run(args: Args, client: &Client) -> Outcome {
     }
     let started = clock::monotonic();
     let requests = loop {
-        match prepare(client, &all).await {
+        match prepare(client, &all, &whole).await {
             Err(_) if started.elapsed() < READY_TIMEOUT => tokio::time::sleep(POLL_INTERVAL).await,
             result => break result?,
         }
@@ -63,7 +68,6 @@ pub(super) async fn run(args: Args, client: &Client) -> Outcome {
         }
     }
     while moves::complete(client, &all).await? {}
-    fill_static_volumes(client, &all).await?;
     report_images(client, &all.from).await.map(|()| 0)
 }
 
@@ -77,7 +81,11 @@ async fn is_pending(client: &Client, request: &MoveRequest) -> Result<bool, Fail
 }
 
 /// Returns a request for each job, if all of them can move.
-async fn prepare(client: &Client, all: &MoveRequest) -> Result<Vec<MoveRequest>, Failure> {
+async fn prepare(
+    client: &Client,
+    all: &MoveRequest,
+    whole: &ServerMove,
+) -> Result<Vec<MoveRequest>, Failure> {
     // An earlier move in the other direction has drained this node.
     let body = json!({ "NodeID": all.to, "Eligibility": "eligible" });
     client.call(v1::set_eligibility(&all.to).body(&body), CONTEXT).await?;
@@ -89,6 +97,7 @@ async fn prepare(client: &Client, all: &MoveRequest) -> Result<Vec<MoveRequest>,
             drop(fs::create_dir_all(path));
         }
     }
+    client.call(v1::begin_server_move().body(whole), CONTEXT).await?;
     let (mut requests, mut problems) = (Vec::new(), Vec::new());
     for job in
         client.call(v1::job_reports().namespace("*"), CONTEXT).await?.into_iter().filter(is_movable)
@@ -103,35 +112,11 @@ async fn prepare(client: &Client, all: &MoveRequest) -> Result<Vec<MoveRequest>,
     if problems.is_empty() { Ok(requests) } else { Err(Failure::new(problems.join("\n"))) }
 }
 
-/// Moves the static volumes that no job has taken along.
-async fn fill_static_volumes(client: &Client, all: &MoveRequest) -> Result<(), Failure> {
-    let nodes = client.call(v1::nodes(), CONTEXT).await?;
-    let own = nodes.into_iter().find(|it| it.id == all.to).unwrap_or_default();
-    for (name, volume) in own.host_volumes {
-        let moved = client.call(v1::moves(), CONTEXT).await?;
-        let last = moved.iter().filter(|it| {
-            [Move::SUCCEEDED, Move::UNHEALTHY].contains(&it.status.as_str())
-                && it.volumes.contains(&name)
-        });
-        let has_moved = last.max_by_key(|it| it.started).is_some_and(|it| it.to == own.name);
-        if volume.id.is_empty() && !has_moved {
-            let request = MoveRequest { volume: name, overwrite: false, ..all.clone() };
-            match is_pending(client, &request).await {
-                Ok(true) => _ = moves::complete(client, &request).await?,
-                Ok(false) => {}
-                Err(it) => {
-                    output::note(format!("warning: {} was not copied: {}", volume.path, it.text));
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
 async fn report_images(client: &Client, from: &str) -> Result<(), Failure> {
     let here = client.call(v1::images(), CONTEXT).await?;
     let there = client.call(v1::images().with("node_id", from), CONTEXT).await?;
-    let mut left: Vec<String> = there.into_iter().flat_map(|it| it.references).collect();
+    let missing = there.into_iter().filter(|image| here.iter().all(|it| it.id != image.id));
+    let mut left: Vec<String> = missing.flat_map(|it| it.references).collect();
     left.retain(|name| !here.iter().any(|it| it.references.contains(name)));
     if !left.is_empty() {
         output::note(format!(

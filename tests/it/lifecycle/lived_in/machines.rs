@@ -87,7 +87,12 @@ pub(super) fn move_server(server: &Server, apps: Apps<'_>) {
         let (hosts, old, new) = (&server.hosts, server.hosts.home(), server.hosts.rent());
         let [from, to] = [old, new].map(|it| Network::Tailnet.addresses(it)[0]);
         let command = format!("stead server move -listen {from} root@{to}");
-        let plan = server.run(&format!("{command} -dry-run")).text;
+        let stores = server.apps.iter().flat_map(|app| app.stores.iter().map(move |it| (app, it)));
+        let unknown = stores.filter(|it| it.1.scope == Scope::Unknown);
+        let command = unknown.fold(command, |all, (app, store)| {
+            format!("{all} -path {} -start {}", store.name, app.name)
+        });
+        server.succeeded(SERVER, &server.run(&format!("{command} -dry-run")));
         hosts.members.write().unwrap().push(new);
         server.apps.iter().for_each(|it| server.may_restart(it, ""));
         // The manual's remedy for a move that has stopped is to repeat it.
@@ -102,7 +107,6 @@ pub(super) fn move_server(server: &Server, apps: Apps<'_>) {
         access::check(server);
         hosts.cancel(old);
         may_restart_all(server);
-        leave_unknown_stores(server, &plan);
     });
 }
 

@@ -131,6 +131,18 @@ fn short_form_passes_the_audit() {
     assert_findings(short_form(&binary()));
 }
 
+#[test]
+fn a_moved_server_grows_to_three_and_passes_after_each_reboot() {
+    let all: Vec<_> = DESCRIPTION.apps.values().collect();
+    assert_findings(Server::with(&binary(), &all, |server| {
+        for operation in ["move_server", "grow", "reboot"] {
+            perform(server, Operation::named(operation), &all);
+        }
+        server.at_once(Stage::Start, &all, |it| install::start(server, it));
+        audit::alerts(server);
+    }));
+}
+
 /// Tests the audit itself, also once the known failures are fixed.
 #[test]
 fn audit_finds_the_faults_of_0_4_0() {

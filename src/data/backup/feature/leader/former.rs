@@ -37,25 +37,31 @@ struct Mounts {
     index: u64,
 }
 
-/// Records the mounts of each new version of a job, while backups are set up.
+/// Records the mounts of each new version of a job. Without backups, it records only those of a
+/// stopped job with host paths, which a move of the server needs after garbage collection.
 pub(super) async fn follow(cx: &Backups, store: &Store) {
     let (stop, mut recorded) = (cx.tasks.stop_token(), BTreeMap::<JobKey, u64>::new());
     while !stop.is_cancelled() {
-        let settings = store.changes();
-        if !store.contains(SETTINGS) {
-            settings.changed().await;
-            continue;
-        }
+        let (settings, has_backups) = (store.changes(), store.contains(SETTINGS));
+        let is_wanted = |job: &Job| {
+            has_backups || (job.stop && stead_inventory::of_job(job).any(|it| it.is_host_path()))
+        };
         let (changes, started) =
             (store.0.watch().wait_for(&[Topic::Table(Table::Jobs)]), clock::monotonic());
-        let jobs: Vec<_> = store.0.state().jobs().filter(|job| is_lasting(job)).cloned().collect();
+        let state = store.0.state();
+        let jobs: Vec<_> =
+            state.jobs().filter(|it| is_wanted(it) && is_lasting(it)).cloned().collect();
+        drop(state);
         let pause = pause_after(started.elapsed());
         for job in jobs.iter().filter(|it| recorded.get(&it.key()) != Some(&it.job_modify_index)) {
             Box::pin(remember(store, job)).await;
         }
         recorded = jobs.into_iter().map(|job| (job.key(), job.job_modify_index)).collect();
         tokio::time::sleep(pause).await;
-        changes.changed().await;
+        tokio::select! {
+            () = changes.changed() => {}
+            () = settings.changed(), if !has_backups => {}
+        }
     }
 }
 
@@ -112,7 +118,9 @@ pub(crate) fn uses(store: &Store, node: &Node) -> NodeApiResult<Vec<Use>> {
         let is_allowed = |it: &Use| {
             may_bind || it.task == uses::PROJECT_FILES || !matches!(it.source, Source::Path(_))
         };
-        if tied.is_none_or(|id| id == node.id.as_str()) {
+        // The data of a retired node has moved with its server.
+        let is_gone = |id: &str| store.0.state().node(&id.into()).is_none();
+        if tied.is_none_or(|id| id == node.id.as_str() || is_gone(&id)) {
             found.extend(uses.into_iter().filter(is_allowed));
         }
     }

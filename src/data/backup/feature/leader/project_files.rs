@@ -52,6 +52,12 @@ pub(crate) async fn put(store: &Store, files: ProjectFiles) -> NodeApiResult<()>
         );
         return Err(fail(ErrorKind::Invalid, text));
     }
+    // After `compose down`, a move of the server finds its data by this record.
+    let job =
+        store.0.state().job(&JobKey::new(&files.job.namespace, files.job.id.as_str())).cloned();
+    if let Some(job) = job {
+        Box::pin(super::former::remember(store, &job)).await;
+    }
     let (path, known) = (key(&files.job), store.list::<ProjectFiles>(RECORDS)?);
     if known.get(&path) == Some(&files) {
         return Ok(());
@@ -63,6 +69,26 @@ pub(crate) async fn put(store: &Store, files: ProjectFiles) -> NodeApiResult<()>
         }
     }
     store.put(&path, &files).await
+}
+
+/// The directory from which `compose up` has last started a project.
+#[derive(Debug)]
+pub struct AppDirectory {
+    pub job: JobRef,
+    pub path: PathBuf,
+}
+
+/// Returns the directories of all projects, also of those that are down.
+pub fn app_directories(store: &Store) -> NodeApiResult<Vec<AppDirectory>> {
+    let recorded =
+        store.list::<ProjectFiles>(RECORDS)?.into_values().map(|it| (it.job, it.directory));
+    let state = store.0.state();
+    let of_job = |job: &Job| Some((uses::owner(job), project::directory(job)?.to_owned()));
+    let all: std::collections::BTreeMap<_, _> =
+        recorded.chain(state.jobs().filter_map(|job| of_job(job))).collect();
+    let all = all.into_iter().map(|(job, path)| AppDirectory { job, path: path.into() });
+    let is_plain = |it: &AppDirectory| it.path.components().all(|it| it != Component::ParentDir);
+    Ok(all.filter(|it| it.path.is_absolute() && is_plain(it)).collect())
 }
 
 /// Returns the files of `job` as read-only mounts. Without a record, only the stored project has

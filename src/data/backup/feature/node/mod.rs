@@ -64,6 +64,8 @@ pub(crate) use self::download::{Order, Staging};
 pub(crate) use self::images::ImageRequest;
 use self::protocol::{Event, Request};
 pub(crate) use self::protocol::{Progress, Repository};
+#[doc(hidden)]
+pub use self::remote::directory_targets;
 pub(super) use self::remote::{
     backup, copies, describe, download, images, load_dump, probe, test_restore,
 };
@@ -77,6 +79,8 @@ pub(super) use self::trash::maintain as maintain_trash;
 pub(super) use self::upload::shared_disk;
 pub use self::written::WrittenItem;
 use super::Backups;
+#[doc(hidden)]
+pub use super::leader::project_files::{AppDirectory, app_directories};
 use crate::local::inventory::Volume;
 use crate::local::paths;
 use stead_feature::{decode, fail};

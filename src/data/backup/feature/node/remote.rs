@@ -42,6 +42,11 @@ pub async fn inventory(cx: &Backups, node: &Arc<Node>) -> NodeApiResult<Vec<Item
     call(cx, node, Request::Inventory { uses: with_former(cx, node)? }, drop).await
 }
 
+/// Returns the paths of the backup targets that are directories.
+pub fn directory_targets(cx: &Backups) -> NodeApiResult<Vec<String>> {
+    crate::feature::target_directories(cx)
+}
+
 /// Returns the local data that `tasks` can write, apart from that which they exclude from snapshots.
 /// Each task is the name of its group with its own name.
 pub async fn written_by(

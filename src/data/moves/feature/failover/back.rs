@@ -86,6 +86,7 @@ fn reversed(state: &State, plan: &Journal) -> Journal {
     std::mem::swap(&mut back.source, &mut back.target);
     std::mem::swap(&mut back.view.from, &mut back.view.to);
     back.view.warnings.clear();
+    back.edited.clear();
     let nodes = state.node(&back.source).zip(state.node(&back.target));
     back.substitutions =
         nodes.map(|(from, to)| constraints::substitutions(from, to)).unwrap_or_default();

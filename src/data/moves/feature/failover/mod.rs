@@ -13,6 +13,7 @@ mod allocs;
 mod back;
 pub(super) mod departure;
 mod entry;
+mod follow;
 mod plan;
 mod preempt;
 mod retire;
@@ -57,7 +58,7 @@ pub(super) async fn lead(cx: &Arc<Moves>, store: &Store) {
         Ok(Entry::all(&state).into_iter().filter(is_due).map(|it| it.view.id).collect())
     };
     let driven = drive_on(changes, unfinished, |id| run::drive(cx, store, id).boxed());
-    tokio::join!(driven, trigger::watch(cx, store).boxed());
+    tokio::join!(driven, trigger::watch(cx, store).boxed(), follow::watch(cx, store).boxed());
 }
 
 /// Returns whether a node sends heartbeats, as far as the servers have noticed.

@@ -13,7 +13,7 @@ use stead_update::feature::release_images;
 use super::claims::Placement;
 use super::images::Pulls;
 use super::run::{Run, millis_since};
-use super::{images, jobs, plan, relay};
+use super::{images, jobs, plan, relay, undo_images};
 use crate::feature::protocol::Action;
 
 /// Returns once the jobs are stopped and only the destination offers the verified data.
@@ -21,6 +21,11 @@ pub(crate) async fn run(run: &mut Run<'_>) -> NodeApiResult<()> {
     let (cx, store) = (run.cx, run.store);
     run.report(&format!("pulling images on {}", run.journal.view.to), 0);
     images::prepare(&Pulls::new(cx, store, &run.journal)).await?;
+    let (source, target) = (run.remote(&run.journal.source), run.remote(&run.journal.target));
+    if let Err(error) = undo_images::transfer(source, target, &run.journal.jobs()).await {
+        let warning = format!("an undo may lack an earlier image: {}", error.text);
+        run.journal.view.warnings.push(warning);
+    }
     let has_data = !run.journal.items.is_empty();
     let total_bytes = if has_data { begin(run).await? } else { 0 };
     if has_data {
@@ -106,6 +111,10 @@ async fn finish(run: &mut Run<'_>, total_bytes: u64) -> NodeApiResult<()> {
     let items = run.journal.items.clone();
     run.report("copying the final changes", total_bytes);
     run.remote(&run.journal.source).call::<()>(Action::Hold(items.clone())).await?;
+    if !run.journal.seals.is_empty() {
+        let (time, _) = run.remote(&run.journal.source).scan(Vec::new()).await?;
+        run.journal.seals.iter_mut().filter(|it| it.time == 0).for_each(|it| it.time = time);
+    }
     run.journal.view.final_bytes = pass(run, true).await?;
     run.report("verifying the copy", 0);
     let (source, target) = (run.remote(&run.journal.source), run.remote(&run.journal.target));

@@ -1,5 +1,6 @@
 //! Finds the allocations of a move, and directs their placement.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,8 +9,11 @@ use stead_feature::{Context, Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::job_meta::RECREATED_META;
 use stead_model::volume_use::VolumeUse;
-use stead_model::{Allocation, ClientStatus, Index, Job, JobKey, JobStatus, JobType, project};
+use stead_model::{
+    Allocation, ClientStatus, Index, Job, JobKey, JobStatus, JobType, container, project,
+};
 use stead_operation::feature::jobs::{Groups, edit};
+use stead_operation::health::is_broken;
 use stead_server::{ForceReschedule, ServerError};
 use stead_state::{State, Table, Topic};
 use stead_sys::error::Error;
@@ -173,7 +177,13 @@ pub(crate) async fn await_started(store: &Store, journal: &Journal) -> NodeApiRe
     started.await.ok_or_else(|| Error::internal(text).hint("see `stead job status`").into())
 }
 
-/// Waits until the groups of the running instances are healthy.
+/// Returns the groups of a job that should work, and do not.
+pub(super) fn broken_groups(state: &State, job: &Job) -> BTreeSet<String> {
+    let all = container::list(job, state.allocs_by_job(&job.key()).map(|alloc| &**alloc));
+    all.into_iter().filter(is_broken).map(|it| it.group).collect()
+}
+
+/// Waits until the groups of the running instances are healthy, if they were on the source.
 pub(crate) async fn await_healthy(
     cx: &Context,
     store: &Store,
@@ -181,6 +191,7 @@ pub(crate) async fn await_healthy(
 ) -> NodeApiResult<()> {
     let observe = |job: JobKey| async move {
         let own = journal.instances.iter().filter(|it| it.should_run && it.job == job);
+        let own = own.filter(|it| !journal.broken.contains(&(it.job.clone(), it.group.clone())));
         let groups = Groups { names: own.map(|it| it.group.clone()).collect(), job };
         if groups.names.is_empty() {
             return Ok(());

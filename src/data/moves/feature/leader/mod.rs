@@ -11,6 +11,8 @@ mod relay;
 pub(super) mod remote;
 mod run;
 pub(super) mod selection;
+pub(super) mod server;
+pub(super) mod undo_images;
 pub(super) mod users;
 
 pub(super) use self::run::lead;

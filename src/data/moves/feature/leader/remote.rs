@@ -15,6 +15,7 @@ use stead_state::{Table, Topic};
 use stead_sys::error::{Error, ErrorKind};
 
 use crate::feature::Moves;
+use crate::feature::node::scan::{Summary, Tree};
 use crate::feature::protocol::{Action, Call};
 
 /// Timeout of one request to a node that is up. Reading back a large volume takes hours.
@@ -39,6 +40,14 @@ impl Remote<'_> {
 
     pub(crate) async fn call<T: DeserializeOwned>(self, action: Action) -> NodeApiResult<T> {
         self.put("call", json_body(&Call { id: self.move_id.to_owned(), action })).await
+    }
+
+    /// See [`Action::Scan`].
+    pub(crate) async fn scan(self, trees: Vec<Tree>) -> NodeApiResult<(i64, Vec<Summary>)> {
+        let count = trees.len();
+        let (time, all): (i64, Vec<Summary>) = self.call(Action::Scan(trees)).await?;
+        let invalid = || fail(ErrorKind::Internal, "invalid response of a node");
+        (all.len() == count).then_some((time, all)).ok_or_else(invalid)
     }
 
     /// Sends a watched request, and decodes the response.

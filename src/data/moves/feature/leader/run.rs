@@ -19,7 +19,7 @@ use stead_view::{Move, TrashEntry, trash_notice};
 
 use super::claims::{self, Placement};
 use super::remote::Remote;
-use super::{copy, jobs, plan};
+use super::{copy, jobs, plan, server};
 use crate::feature::journal::{Journal, Step};
 use crate::feature::protocol::Action;
 use crate::feature::standby::retire;
@@ -116,7 +116,7 @@ impl Operation for Run<'_> {
             if item.volume().is_some() {
                 view.kept.push(path.clone());
             }
-            if !item.has_plugin() {
+            if !item.has_plugin() && !item.is_whole {
                 view.warnings.push(format!("{path} on {} {OUT_OF_DATE}", view.from));
             }
         }
@@ -236,6 +236,7 @@ impl Run<'_> {
         self.report(&format!("releasing the data on {}", self.journal.view.from), 0);
         self.note_trash(self.journal.target.clone()).await;
         let journal = &self.journal;
+        server::seal(self.cx, self.store, journal).await?;
         jobs::place(self.store, journal, Placement::Moved).await?;
         // Later allocations cannot have found the volumes.
         let until = self.store.0.state().index();
@@ -262,7 +263,7 @@ impl Run<'_> {
             .any(|key| state.job(key).is_some_and(|job| Settings::of(job).is_some()));
         let is_kept = journal.request.keep || journal.view.status != Move::SUCCEEDED;
         let mut items = journal.items.clone();
-        items.retain(|item| item.is_written && item.has_fixed_path());
+        items.retain(|item| item.is_written && item.has_fixed_path() && !item.is_whole);
         if !has_standby || is_kept || journal.no_trash || items.is_empty() {
             return Ok(());
         }

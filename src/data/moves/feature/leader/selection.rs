@@ -26,10 +26,14 @@ pub(crate) struct Use {
 pub(crate) struct User {
     pub instance: Instance,
     pub uses: Vec<Use>,
+    /// The items that its definition mounts.
+    pub mounted: BTreeSet<usize>,
     pub links: Links,
     /// The reason why it cannot move.
     pub obstacle: Option<String>,
     pub is_system: bool,
+    /// Whether its tasks can have files anywhere.
+    pub is_unconfined: bool,
     /// Whether all instances of its job must be on one node.
     pub moves_with_job: bool,
     /// Whether a drain cannot place it elsewhere, even if it has no data.
@@ -82,7 +86,23 @@ impl Survey {
 
     /// Returns the path of `inner` within `outer`, if it is there.
     pub(super) fn offset(&self, inner: usize, outer: usize) -> Option<&Path> {
-        self.real(inner)?.strip_prefix(self.real(outer)?).ok()
+        let offset = self.real(inner)?.strip_prefix(self.real(outer)?).ok();
+        offset.filter(|it| !self.items[outer].cuts.iter().any(|cut| it.starts_with(cut)))
+    }
+
+    /// Returns the outermost items that a move of the whole server takes.
+    pub(super) fn roots(&self) -> impl Iterator<Item = usize> {
+        let moves = |it: &usize| {
+            self.real(*it).is_some()
+                && (self.items[*it].is_whole || self.items[*it].volume().is_some())
+        };
+        (0..self.items.len()).filter(moves).filter(move |inner| {
+            let contains = |outer: usize| {
+                self.offset(*inner, outer)
+                    .is_some_and(|it| !it.as_os_str().is_empty() || outer < *inner)
+            };
+            !(0..self.items.len()).filter(moves).any(contains)
+        })
     }
 
     /// Returns whether `inner` is within `outer`, and that is written.
@@ -114,8 +134,12 @@ impl Survey {
                     selection.items.extend(user.uses.iter().map(|used| used.item));
                 }
             }
+            let is_within = |inner: usize, outer: usize| {
+                self.is_part(inner, outer)
+                    || (self.items[outer].is_whole && self.offset(inner, outer).is_some())
+            };
             let is_linked = |one: &usize| {
-                before.items.iter().any(|it| self.is_part(*one, *it) || self.is_part(*it, *one))
+                before.items.iter().any(|it| is_within(*one, *it) || is_within(*it, *one))
             };
             selection.items.extend((0..self.items.len()).filter(is_linked));
             if selection == before {
@@ -136,7 +160,8 @@ impl Survey {
         let is_used =
             |item: usize| self.users.iter().flat_map(|it| &it.uses).any(|it| it.item == item);
         let is_left = |item: &usize| {
-            self.items[*item].volume().is_some() && self.real(*item).is_some() && !is_used(*item)
+            let is_unused_volume = self.items[*item].volume().is_some() && !is_used(*item);
+            self.real(*item).is_some() && (is_unused_volume || self.items[*item].is_whole)
         };
         let item = (0..self.items.len()).find(is_left)?;
         Some(Selection { items: [item].into(), ..Selection::default() })
@@ -164,9 +189,11 @@ mod tests {
             users.push(User {
                 instance: Instance { job, group, index: 0, should_run: true, is_tied: false },
                 uses,
+                mounted: BTreeSet::new(),
                 links: Links::default(),
                 obstacle: None,
                 is_system: false,
+                is_unconfined: false,
                 moves_with_job: false,
                 needs_move: false,
             });

@@ -158,10 +158,12 @@ pub(crate) fn user(
     let is_named = constraints::names(job, node);
     Some(User {
         instance,
+        mounted: uses.iter().map(|it| it.item).collect(),
         uses,
         links: Links::of(job, group),
         obstacle,
         is_system: is_system(job),
+        is_unconfined: group.tasks.iter().any(stead_model::Task::is_unconfined),
         moves_with_job: is_named,
         needs_move: is_named && project::is_project(job),
     })

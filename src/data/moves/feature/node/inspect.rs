@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
+use stead_backup::details::Directory;
 use stead_backup::feature::node::{active_users, escaped_dirs, users};
-use stead_backup::local::paths;
+use stead_backup::local::{nested_paths, paths};
 use stead_client::ClientEndpoint;
 use stead_client::volume::access::{DynamicVolume, is_on_network_share};
 use stead_feature::fail;
@@ -18,6 +19,7 @@ use stead_sys::error::{Error, ErrorKind};
 use stead_sys::tasks::blocking;
 use stead_sys::{clock, quota};
 
+use super::scan;
 use crate::feature::Moves;
 use crate::feature::journal::{Item, Kind};
 use crate::feature::protocol::{Data, Found};
@@ -79,7 +81,9 @@ impl Inspector {
 
     /// Inspects an item on the source. `volumes` are the node's.
     pub(crate) async fn source(&self, item: &Item, volumes: &[DynamicVolume]) -> Found {
-        let Some(wanted) = item.volume() else { return self.path(item, &item.path).await };
+        let Some(wanted) = item.volume() else {
+            return with_mounts(item, self.path(item, &item.path).await).await;
+        };
         let reason = match volumes.iter().find(|it| it.volume.id == wanted.id) {
             None => "the node does not have it in use".to_owned(),
             Some(DynamicVolume { unavailable: Some(reason), .. }) => reason.clone(),
@@ -149,15 +153,48 @@ impl Inspector {
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
         let is_hashed = !item.is_written && meta.is_file() && meta.len() <= MAX_HASHED_BYTES;
         let content = is_hashed.then(|| std::fs::read(&real)).and_then(Result::ok);
+        let hashed = content.map(|bytes| (Sha256::digest(bytes).into(), meta.mtime()));
+        let hashed = hashed.or_else(|| crate::feature::standby::listing::digest(item, &real));
         Ok(Found::Data(Data {
-            digest: content
-                .map(|bytes| Sha256::digest(bytes).into())
-                .or_else(|| crate::feature::standby::listing::digest(item, &real)),
+            digest: hashed.map(|it| it.0),
+            modified: hashed.map_or(0, |it| it.1),
             is_file: meta.is_file(),
-            is_empty: stead_transfer::is_empty(&real)?,
+            is_empty: if item.is_whole {
+                scan::is_skeleton(&(real.clone(), item.cuts.clone()))?
+            } else {
+                stead_transfer::is_empty(&real)?
+            },
             identity: format!("{}:{}:{}", boot.trim(), meta.dev(), meta.ino()),
+            mounts: Vec::new(),
+            parents: if item.has_plugin() { Vec::new() } else { parents(path) },
             real,
         }))
+    }
+}
+
+/// Returns the directories above `path` that a new host would not create as they are.
+fn parents(path: &Path) -> Vec<Directory> {
+    let describe = |path: &Path| {
+        let meta = path.metadata().ok().filter(|_| !is_system(path))?;
+        let (uid, gid, mode) = (meta.uid(), meta.gid(), meta.mode() & 0o7777);
+        ((uid, gid, mode) != (0, 0, 0o755)).then(|| Directory { path: path.into(), uid, gid, mode })
+    };
+    let mut all: Vec<_> = path.ancestors().skip(1).filter_map(describe).collect();
+    all.reverse();
+    all
+}
+
+/// Adds the mounts in an item that moves with its server. On btrfs, this reads all directories.
+async fn with_mounts(item: &Item, found: Found) -> Found {
+    match found {
+        Found::Data(data) if item.is_whole && !data.is_file => {
+            let real = data.real.clone();
+            match blocking(move || nested_paths(&real)).await {
+                Ok(mounts) => Found::Data(Data { mounts, ..data }),
+                Err(error) => Found::Refused(error.to_string()),
+            }
+        }
+        other => other,
     }
 }
 
@@ -188,13 +225,28 @@ async fn with_timeout<T: Send + 'static>(
 
 /// Fails if a task can write one of the `held` paths.
 pub(crate) async fn check_unused(client: &ClientEndpoint, held: &[PathBuf]) -> NodeApiResult<()> {
+    check_unused_except(client, held, &[]).await
+}
+
+/// Like [`check_unused`], without the `cuts` within those paths.
+pub(super) async fn check_unused_except(
+    client: &ClientEndpoint,
+    held: &[PathBuf],
+    cuts: &[PathBuf],
+) -> NodeApiResult<()> {
+    let is_held = |source: &Path| {
+        let is_cut = |root: &PathBuf| {
+            cuts.iter().any(|it| source.starts_with(it) && it != root && it.starts_with(root))
+        };
+        held.iter().any(|root| source.starts_with(root) && !is_cut(root))
+    };
     let started = clock::monotonic();
     loop {
         // A task stops counting as starting only after it counts as running.
         let is_starting = client.is_starting_on(held);
         let user = active_users(client).await?.into_iter().find(|task| {
             let mut writable = task.mounts.iter().filter(|mount| !mount.read_only);
-            writable.any(|mount| held.iter().any(|path| mount.source.starts_with(path)))
+            writable.any(|mount| is_held(&mount.source))
         });
         if user.is_none() && !is_starting {
             return Ok(());
@@ -246,16 +298,8 @@ mod tests {
         let own = [PathBuf::from("/var/lib/stead")];
         let is_refused =
             |found| matches!(registered(Path::new("/srv/a"), found, &own), Found::Refused(_));
-        let at = |real: &str| {
-            let identity = String::new();
-            Found::Data(Data {
-                real: real.into(),
-                is_file: false,
-                is_empty: true,
-                identity,
-                digest: None,
-            })
-        };
+        let at =
+            |real: &str| Found::Data(Data { real: real.into(), is_empty: true, ..Data::default() });
         assert!(is_refused(Found::Missing));
         assert!(is_refused(at("/etc/cron.d")));
         assert!(is_refused(at("/var/lib/stead/host_volume_plugins")));

@@ -158,7 +158,7 @@ async fn send(local: &Local<'_>, image: &Image, paths: &[String]) -> NodeApiResu
     }
     let resolve = move || dirs.iter().map(fs::canonicalize).collect::<std::io::Result<Vec<_>>>();
     let real = blocking(resolve).await.map_err(internal)?;
-    match local.start_worker()?.call(Control::Send(real)).await? {
+    match local.start_worker(&[])?.call(Control::Send(real)).await? {
         Control::Sizes(sizes) => Ok(sizes.into_iter().fold(0, u64::saturating_add)),
         _ => Err(worker::unexpected()),
     }
@@ -188,7 +188,7 @@ async fn receive(local: &Local<'_>, store: &Store, bytes: u64) -> NodeApiResult<
         created.collect::<std::io::Result<Vec<_>>>()
     };
     let real = blocking(create).await.map_err(internal)?;
-    local.start_worker()?.call(Control::Receive(real)).await.map(drop)
+    local.start_worker(&[])?.call(Control::Receive(real)).await.map(drop)
 }
 
 /// Returns the name of an image that waits for its data before it gets `tag`.

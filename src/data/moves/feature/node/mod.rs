@@ -9,6 +9,7 @@ pub(super) mod inspect;
 pub(super) mod layers;
 pub(super) mod places;
 mod retire;
+pub(super) mod scan;
 mod trash;
 pub(super) mod worker;
 
@@ -21,7 +22,7 @@ use futures::FutureExt as _;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use stead_backup::feature::node::MOVE_HOLD_PREFIX;
-use stead_backup::local::paths;
+use stead_backup::local::{directories, paths};
 use stead_client::ClientEndpoint;
 use stead_feature::fail;
 use stead_http::node_api::{NodeApiError, NodeApiResult};
@@ -87,6 +88,11 @@ pub(super) fn internal(cause: impl std::fmt::Display) -> NodeApiError {
     fail(ErrorKind::Internal, cause.to_string())
 }
 
+/// Returns the paths that are cut out of `items`, which are at `roots`.
+fn cuts(items: &[Item], roots: &[PathBuf]) -> Vec<PathBuf> {
+    items.iter().zip(roots).flat_map(|(item, root)| item.cuts_below(root)).collect()
+}
+
 /// The treatment of the content that a path of the destination already has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Content {
@@ -116,6 +122,12 @@ impl Local<'_> {
                 let inspector = Inspector::new(self.cx, &[]).await?;
                 let found: Vec<_> = items.iter().map(|it| inspector.target(it)).collect();
                 json!(join_all(found).await)
+            }
+            Action::Scan(trees) => {
+                let time = stead_sys::clock::unix_nanos();
+                let scan =
+                    move || trees.iter().map(scan::summarize).collect::<io::Result<Vec<_>>>();
+                json!((time, blocking(scan).await.map_err(internal)?))
             }
             Action::Image(query) => json!(stored_image(&self.cx.updates, query).await?),
             Action::Send(items) => json!(self.send(&items).await?),
@@ -206,8 +218,9 @@ impl Local<'_> {
         ended
     }
 
-    fn start_worker(&self) -> NodeApiResult<Arc<Worker>> {
-        let worker = Worker::start().map(Arc::new);
+    /// Starts a worker that ignores the `cuts`.
+    fn start_worker(&self, cuts: &[PathBuf]) -> NodeApiResult<Arc<Worker>> {
+        let worker = Worker::start(cuts).map(Arc::new);
         let worker =
             worker.map_err(|it| internal(format!("failed to start the copy process: {it}")))?;
         self.cx.sessions.workers().insert(self.id.to_owned(), Arc::clone(&worker));
@@ -225,7 +238,7 @@ impl Local<'_> {
                 self.in_trash(move |trash, holder| trash.hold(&entry.id, holder)).await?;
             }
         }
-        let worker = self.start_worker()?;
+        let worker = self.start_worker(&cuts(items, &real))?;
         drop(lock);
         match worker.call(Control::Send(real)).await? {
             Control::Sizes(sizes) => Ok(sizes),
@@ -246,7 +259,8 @@ impl Local<'_> {
     async fn hold_source(&self, items: &[Item]) -> NodeApiResult<()> {
         let held = self.written_paths(items).await?;
         self.client.hold_paths(&self.hold_id(), held.clone()).await.map_err(internal)?;
-        inspect::check_unused(self.client, &held).await
+        let paths: Vec<_> = items.iter().map(|it| it.path.clone()).collect();
+        inspect::check_unused_except(self.client, &held, &cuts(items, &paths)).await
     }
 
     /// Holds the paths of the items with a fixed path, if they are unused and may be filled.
@@ -265,8 +279,10 @@ impl Local<'_> {
                 ]);
             }
         }
+        let paths: Vec<_> = items.iter().map(|it| it.target_path.clone()).collect();
+        let cuts = cuts(items, &paths);
         let check = || async {
-            inspect::check_unused(self.client, &held).await?;
+            inspect::check_unused_except(self.client, &held, &cuts).await?;
             for item in items {
                 match inspector.target(item).await {
                     Found::Missing => {}
@@ -315,7 +331,13 @@ impl Local<'_> {
             let mut path = item.target_path.clone();
             if item.has_fixed_path() {
                 let (new, is_file) = (inspector.resolve(&path).await?, item.is_file);
-                let created = blocking(move || paths::create_empty(&new, is_file)).await;
+                let mut parents = item.parents.clone();
+                parents.retain(|it| new.starts_with(&it.path));
+                let create = move || {
+                    parents.iter().try_for_each(|it| directories::create_like(&it.path, it))?;
+                    paths::create_empty(&new, is_file)
+                };
+                let created = blocking(create).await;
                 created
                     .map_err(|it| internal(format!("failed to create {}: {it}", path.display())))?;
             }
@@ -340,12 +362,15 @@ impl Local<'_> {
         content: Content,
     ) -> NodeApiResult<Vec<PathBuf>> {
         let (spelled, real) = self.create(&items, content).await?;
+        let cuts = cuts(&items, &real);
         let prepare = move || {
-            real.iter().try_for_each(|path| stead_transfer::clear(path))?;
+            let mut trees =
+                real.iter().zip(&items).map(|(path, it)| (path.clone(), it.cuts.clone()));
+            trees.try_for_each(|tree| scan::clear(&tree))?;
             inspect::check_space(&items, &real, &sizes).map(|()| real)
         };
         let real = blocking(prepare).await.map_err(internal)?;
-        self.start_worker()?.call(Control::Receive(real)).await?;
+        self.start_worker(&cuts)?.call(Control::Receive(real)).await?;
         Ok(spelled)
     }
 
@@ -370,7 +395,7 @@ impl Local<'_> {
             }
             let path = inspector.resolve(&item.target_path).await?;
             let remove = move || {
-                if item.is_new { paths::remove(&path) } else { stead_transfer::clear(&path) }
+                if item.is_new { paths::remove(&path) } else { scan::clear(&(path, item.cuts)) }
             };
             match blocking(remove).await {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {

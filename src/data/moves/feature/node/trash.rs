@@ -12,7 +12,7 @@ use stead_trash::{Record, Trash, disk};
 use stead_view::TrashEntry;
 
 use super::inspect::Inspector;
-use super::{Local, internal};
+use super::{Local, internal, scan};
 use crate::feature::failover::NODE_ID_PREFIX;
 use crate::feature::journal::{Item, Kind};
 
@@ -59,10 +59,20 @@ impl Local<'_> {
                 host_path: path.display().to_string(),
                 ..self.origin()
             };
+            let cuts = if item.has_foreign_cut { item.cuts.clone() } else { Vec::new() };
             let inspector = inspector.clone();
             let moved = self.in_trash(move |trash, _| {
                 let parent = inspector.work_parent(&real)?;
-                vacate::vacate(trash, entry, &real, vacate::near(&parent), is_reading)
+                let parts = scan::parts(&(real.clone(), cuts))?;
+                for part in parts.iter().filter(|it| **it == real || !it.is_symlink()) {
+                    let mut entry = entry.clone();
+                    if *part != real {
+                        entry.host_path = part.display().to_string();
+                        (entry.name, entry.volume_key) = (entry.host_path.clone(), String::new());
+                    }
+                    vacate::vacate(trash, entry, part, vacate::near(&parent), is_reading)?;
+                }
+                Ok(())
             });
             moved.await.map_err(|error| {
                 internal(format!("failed to move {} to the trash: {error}", path.display()))
@@ -79,11 +89,14 @@ impl Local<'_> {
         items: &[Item],
     ) -> NodeApiResult<PathBuf> {
         let is_it = |volume: &HostVolume| volume.node_key() == snapshot.volume_key;
-        let owner = items.iter().find(|item| item.volume().is_some_and(is_it));
-        let (definition, entry) = (owner.and_then(Item::volume).cloned(), snapshot.clone());
-        let has_plugin = owner.is_some_and(Item::has_plugin);
+        // After a failover, the volume is already here.
+        let (present, volumes_dir) = self.client.dynamic_volumes().await;
+        let mut volumes =
+            items.iter().filter_map(Item::volume).chain(present.iter().map(|it| &it.volume));
+        let (definition, entry) = (volumes.find(|it| is_it(it)).cloned(), snapshot.clone());
+        let has_plugin = definition.as_ref().is_some_and(|it| !it.plugin_id.is_empty());
         let dir = if has_plugin {
-            self.client.dynamic_volumes().await.1
+            volumes_dir
         } else {
             inspector.resolve(entry.host_path.as_ref()).await?
         };

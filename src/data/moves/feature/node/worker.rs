@@ -1,6 +1,7 @@
 //! The agent's handle to the process that sends or receives the data of one move.
 
 use std::io;
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 
@@ -70,9 +71,9 @@ fn encode(message: Message) -> NodeApiResult<(Vec<u8>, Vec<u8>)> {
 }
 
 /// Starts this binary with `verb`. The process is killed when it is dropped.
-pub(crate) fn spawn(verb: &str) -> io::Result<(Child, ChildStdin, ChildStdout)> {
+pub(crate) fn spawn(verb: &str, paths: &[PathBuf]) -> io::Result<(Child, ChildStdin, ChildStdout)> {
     let mut command = Command::from(stead_sys::command::command("/proc/self/exe"));
-    command.arg0("stead").arg(verb).stdin(Stdio::piped()).stdout(Stdio::piped());
+    command.arg0("stead").arg(verb).args(paths).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.kill_on_drop(true).spawn()?;
     let pipes = child.stdin.take().zip(child.stdout.take());
     let (input, output) = pipes.ok_or(io::ErrorKind::BrokenPipe)?;
@@ -80,8 +81,8 @@ pub(crate) fn spawn(verb: &str) -> io::Result<(Child, ChildStdin, ChildStdout)> 
 }
 
 impl Worker {
-    pub(super) fn start() -> io::Result<Self> {
-        let (child, input, output) = spawn(stead_transfer::worker::VERB)?;
+    pub(super) fn start(cuts: &[PathBuf]) -> io::Result<Self> {
+        let (child, input, output) = spawn(stead_transfer::worker::VERB, cuts)?;
         Ok(Self { child: Mutex::new(child), pipes: Arc::new(Mutex::new(Pipes { input, output })) })
     }
 

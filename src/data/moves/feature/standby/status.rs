@@ -186,14 +186,44 @@ fn alert(copy: &Standby) -> Alert {
     Alert::new(Event::BackupMissing, &subject, &title, &format!("{age}\n{action}"))
 }
 
+/// Whether the alert about an absent node covers the problem of a copy.
+fn is_of_absence(state: &State, copy: &Standby) -> bool {
+    let is_absent = |name: &String| {
+        let mut all = state.nodes().filter(|it| it.name == *name).peekable();
+        all.peek().is_some() && all.all(|it| !duty::is_up(state, &it.id))
+    };
+    copy.status != Standby::KEPT && (is_absent(&copy.source) || is_absent(&copy.node))
+}
+
+/// Returns a notice, with its ID, for each edit on the standby that does not reach the jobs.
+fn edits(set: &Set) -> Vec<(Alert, String)> {
+    let Some(plan) = set.copy.as_ref().map(|it| &it.plan).filter(|_| !set.is_retired) else {
+        return Vec::new();
+    };
+    let (job, from, to) = (&set.owner.id, &plan.view.from, &plan.view.to);
+    let notice = |name: &String| {
+        let title = format!("An edit on {to} does not reach {job}, which runs on {from}");
+        let detail =
+            format!("Copy {name} to {from}. A failover would move your version to the trash.");
+        let alert =
+            Alert::new(Event::UpdateFailed, &format!("standby {}", set.id), &title, &detail);
+        (alert, format!("{name} {}", set.epoch))
+    };
+    plan.edited.iter().map(notice).collect()
+}
+
 /// Raises and resolves the alerts. Never returns.
 #[expect(clippy::infinite_loop, reason = "the caller cancels it")]
 pub(super) async fn watch(cx: &Moves, store: &Store) {
     let mut earlier = BTreeSet::new();
     loop {
         let (sets, mut subjects) = (Set::all(&store.0.state()), BTreeSet::new());
+        for (alert, id) in sets.iter().flat_map(edits).collect::<Vec<_>>() {
+            cx.backups.engine.alerts().notify(alert, &id).await;
+        }
         let copies = views(cx, store, sets).await;
-        let alerts: Vec<Alert> = copies.iter().filter(|it| it.has_problem()).map(alert).collect();
+        let is_own = |it: &&Standby| it.has_problem() && !is_of_absence(&store.0.state(), it);
+        let alerts: Vec<Alert> = copies.iter().filter(is_own).map(alert).collect();
         for alert in alerts {
             subjects.insert(alert.subject.clone());
             if earlier.contains(&alert.subject) {

@@ -2,12 +2,14 @@
 //!
 //! `source` selects the data and its users, and `target` checks that a node can take them.
 
+mod inventory;
 mod read_only;
 mod snapshots;
 mod source;
 pub(crate) mod standby;
 mod start;
 mod target;
+mod whole;
 
 use std::sync::Arc;
 
@@ -21,6 +23,8 @@ use stead_sys::sort::Order as _;
 use stead_sys::text::excerpt;
 use stead_view::MoveRequest;
 
+pub(crate) use self::inventory::{inventory, outlook};
+pub(crate) use self::snapshots::following;
 pub(crate) use self::source::check_on_source;
 pub(crate) use self::start::check_start;
 pub(crate) use self::target::check_placement;
@@ -106,6 +110,10 @@ pub(crate) async fn check_unchanged(
     store: &Store,
     journal: &Journal,
 ) -> NodeApiResult<()> {
+    // Snapshots that follow a failover have no request.
+    if journal.request == MoveRequest::default() {
+        return Ok(());
+    }
     let selected = source::select(cx, store, &journal.request, Purpose::Move).await?;
     if selected.is_none_or(|selected| selected.outline() != journal.outline) {
         let text = "the jobs that use the data have changed";

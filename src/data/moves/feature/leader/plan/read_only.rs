@@ -1,22 +1,51 @@
 //! Decides about read-only data of which the destination has a version too.
-//!
-//! Pure: no I/O, clock or randomness.
 
 use std::path::Path;
 
 use stead_backup::local::inventory::is_system;
+use stead_http::node_api::NodeApiResult;
 use stead_model::{JobKey, Node, project};
 use stead_state::State;
 
 use super::Purpose;
 use super::source::Selected;
 use crate::feature::journal::{Instance, Item};
+use crate::feature::leader::remote::Remote;
 use crate::feature::leader::users;
 use crate::feature::protocol::{Data, Found};
 use crate::feature::standby::record::Set;
 
 pub(super) fn is_same(here: &Data, there: &Data) -> bool {
     there.identity == here.identity || (here.digest.is_some() && there.digest == here.digest)
+}
+
+/// Compares an item that moves with its server with the `target`'s version. Returns the source's time
+/// before that, unless the item needs a copy.
+pub(super) async fn compare(
+    target: Remote<'_>,
+    selected: &Selected,
+    index: usize,
+    item: &Item,
+    there: &Found,
+) -> NodeApiResult<Option<i64>> {
+    let here = match &selected.found[index] {
+        Found::Data(here) if item.is_whole && !item.is_written => here,
+        _ => return Ok(None),
+    };
+    let source = Remote { node: &selected.node.id, ..target };
+    let path = match there {
+        Found::Data(it) if it.identity == here.identity || (it.is_file && is_same(here, it)) => {
+            return Ok(Some(source.scan(Vec::new()).await?.0));
+        }
+        Found::Data(it) if !it.is_empty => &it.real,
+        Found::NotLocal(_) => &item.target_path,
+        _ => return Ok(None),
+    };
+    let tree = |path: &Path| vec![(path.to_owned(), item.cuts.clone())];
+    let ((time, ours), (_, theirs)) =
+        tokio::try_join!(source.scan(tree(&here.real)), target.scan(tree(path)))?;
+    let is_equal = ours.iter().zip(&theirs).all(|(one, other)| one.digest == other.digest);
+    Ok((is_equal || here.is_empty).then_some(time))
 }
 
 /// Returns whether a failover replaces the version of `item` on `node`. Other paths may belong to
@@ -66,7 +95,12 @@ pub(super) fn warning(
     let item = selected.survey.item(index);
     // A version that is replaced goes to the trash, so only a known difference needs a warning.
     let is_unknown = here.digest.is_none() && there.digest.is_none();
-    if item.is_written || (is_copied && is_unknown) || there.is_empty || is_same(here, there) {
+    if item.is_written
+        || item.is_whole
+        || (is_copied && is_unknown)
+        || there.is_empty
+        || is_same(here, there)
+    {
         return None;
     }
     let (name, from, to) = (&item.name, &selected.node.name, &node.name);

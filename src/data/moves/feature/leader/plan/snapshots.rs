@@ -10,12 +10,15 @@ use stead_view::TrashEntry;
 
 use crate::feature::journal::{Item, Kind};
 
-/// Returns an item for the newest snapshot of each path in `items`, unless the destination has it.
-/// `here` and `there` are the trash of the source and of the destination, oldest first.
-pub(super) fn following(items: &[Item], here: &[TrashEntry], there: &[TrashEntry]) -> Vec<Item> {
-    let snapshots = here.iter().filter(|entry| entry.is_snapshot);
-    let newest: BTreeMap<&str, &TrashEntry> =
-        snapshots.map(|entry| (entry.host_path.as_str(), entry)).collect_map();
+/// Number of the newest snapshots that follow, apart from the newest one of each path.
+const MAX_OLDER: usize = 16;
+
+/// Returns an item for the snapshots of the paths in `items` that the destination lacks. `here` and
+/// `there` are the trash of the source and of the destination, oldest first.
+pub(crate) fn following(items: &[Item], here: &[TrashEntry], there: &[TrashEntry]) -> Vec<Item> {
+    let snapshots = || here.iter().filter(|entry| entry.is_snapshot);
+    let newest: BTreeMap<&str, &str> =
+        snapshots().map(|entry| (entry.host_path.as_str(), entry.id.as_str())).collect_map();
     let is_missing = |entry: &&TrashEntry| {
         !there
             .iter()
@@ -23,6 +26,10 @@ pub(super) fn following(items: &[Item], here: &[TrashEntry], there: &[TrashEntry
     };
     let follow = |entry: &TrashEntry| {
         let path: PathBuf = items.iter().filter(|item| item.is_written).find_map(|item| {
+            // Its `path` may be that behind a symlink, which moves too.
+            if item.kind == Kind::HostPath && Path::new(&entry.host_path).starts_with(&item.name) {
+                return Some(PathBuf::from(&entry.host_path));
+            }
             let offset = Path::new(&entry.host_path).strip_prefix(&item.path).ok()?;
             Some(item.target_path.components().chain(offset.components()).collect())
         })?;
@@ -31,5 +38,10 @@ pub(super) fn following(items: &[Item], here: &[TrashEntry], there: &[TrashEntry
         let item = Item::new(&name, Kind::Snapshot(Box::new(moved)), &entry.location);
         Some(Item { is_file: entry.is_file, ..item })
     };
-    newest.into_values().filter(is_missing).filter_map(follow).collect()
+    let (latest, older): (Vec<_>, Vec<_>) =
+        snapshots().filter(is_missing).partition(|it| newest[it.host_path.as_str()] == it.id);
+    let mut all: Vec<Item> = older.into_iter().filter_map(follow).collect();
+    all.drain(..all.len().saturating_sub(MAX_OLDER));
+    all.extend(latest.into_iter().filter_map(follow));
+    all
 }

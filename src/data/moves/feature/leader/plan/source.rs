@@ -1,9 +1,10 @@
 //! Finds the source node of a request, and the data and instances that move from it.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use stead_backup::feature::node::inventory;
+use stead_backup::feature::node::{app_directories, inventory};
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::host_volume::HostVolume;
@@ -13,10 +14,12 @@ use stead_sys::error::{Error, ErrorKind};
 use stead_sys::text::excerpt;
 use stead_view::MoveRequest;
 
+use super::whole::Whole;
 use super::{Purpose, find_node};
 use crate::feature::journal::{Item, Journal, Kind};
 use crate::feature::leader::remote::Remote;
 use crate::feature::leader::selection::{Selection, Survey, Use, User};
+use crate::feature::leader::server::Record;
 use crate::feature::leader::users::{self, Located};
 use crate::feature::protocol::{Action, Found};
 use crate::feature::{Moves, conflict};
@@ -28,6 +31,8 @@ const SHORT_ID_LENGTH: usize = 8;
 #[derive(Debug)]
 pub(super) struct Selected {
     pub purpose: Purpose,
+    /// Whether it is a part of a move of the whole server.
+    pub is_whole: bool,
     pub node: Arc<Node>,
     /// A request that names this node, and a job or a volume of the selection.
     pub request: MoveRequest,
@@ -53,7 +58,18 @@ impl Selected {
                 "{name} is not copied, because {reason}; check that the destination has it"
             ))
         };
-        self.foreign.iter().filter(|used| used.writes).filter_map(warning).collect()
+        let skipped = self.users().flat_map(|it| &it.mounted).filter(|it| {
+            self.survey.item(**it).is_written
+                && matches!(self.found[**it], Found::Data(_))
+                && self.survey.real(**it).is_none()
+        });
+        let skipped = skipped.map(|it| {
+            format!(
+                "{} is not copied, because `server move` has -skip for it",
+                self.survey.item(*it).name
+            )
+        });
+        self.foreign.iter().filter(|used| used.writes).filter_map(warning).chain(skipped).collect()
     }
 
     /// Returns the host paths that the destination must have. A task creates the sockets in its data.
@@ -96,7 +112,7 @@ fn source_node(state: &State, request: &MoveRequest, all: &[Located]) -> NodeApi
         let key = JobKey::new(namespace(request), request.job.as_str());
         let own = all.iter().filter(|it| it.instance.job == key);
         (format!("job {}", excerpt(&request.job)), own.flat_map(|it| it.nodes.clone()).collect())
-    } else if !request.volume.is_empty() {
+    } else if !request.volume.is_empty() && !request.volume.starts_with('/') {
         let dynamic =
             state.host_volumes(namespace(request)).filter(|it| is_volume(it, &request.volume));
         let has_static = |node: &&Arc<Node>| {
@@ -141,7 +157,7 @@ fn named_item(request: &MoveRequest, node: &Node, items: &mut Vec<Item>) -> Node
         }
         (None, None) => return Err(conflict("the volume's data is not on a disk of its node")),
     };
-    items[index].is_written = true;
+    items[index].is_written |= !items[index].is_whole;
     Ok(index)
 }
 
@@ -189,12 +205,86 @@ pub(super) async fn select(
         }
     }
     let node = source_node(&state, request, &located)?;
-    located.retain(|one| one.nodes.contains(&node.id));
-    let (mut items, mut all) = (users::dynamic_items(&state, &node), Vec::new());
-    for Located { instance, .. } in located {
-        let job = state.job(&instance.job);
-        all.extend(job.and_then(|job| users::user(job, instance, &node, &mut items)));
+    let to = find_node(&state, &request.to)?.filter(|_| purpose == Purpose::Move);
+    let record = to.map(|to| Record::between(store, &node.id, &to.id)).transpose()?.flatten();
+    let inputs = Inputs { request, purpose, record: record.as_ref() };
+    let Surveyed { node, survey, found, uses, named, .. } =
+        Box::pin(survey(cx, store, node, located, inputs)).await?;
+    let mut request = MoveRequest { from: node.id.to_string(), ..request.clone() };
+    let Some(seed) = seed(&survey, &mut request, named) else { return Ok(None) };
+    let selection = survey.complete(seed);
+    let mounts = selection.users.iter().flat_map(|user| uses[*user].clone());
+    let foreign = mounts.filter(|used| matches!(found[used.item], Found::NotLocal(_))).collect();
+    let is_whole = record.is_some();
+    let selected = Selected { purpose, is_whole, node, request, survey, found, selection, foreign };
+    check(&selected).map(|()| Some(selected))
+}
+
+#[derive(Clone, Copy)]
+struct Inputs<'a> {
+    request: &'a MoveRequest,
+    purpose: Purpose,
+    /// Set if the whole server moves.
+    record: Option<&'a Record>,
+}
+
+/// All data of a node, with its users.
+pub(super) struct Surveyed {
+    pub node: Arc<Node>,
+    pub survey: Survey,
+    pub found: Vec<Found>,
+    /// The mounts of each user, also of paths that are not local data.
+    uses: Vec<Vec<Use>>,
+    /// The item that the request names.
+    named: Option<usize>,
+    /// See [`Whole::left`].
+    pub left: BTreeSet<String>,
+}
+
+/// Surveys the node `request.from` for a move of the whole server.
+pub(super) async fn survey_whole(
+    cx: &Moves,
+    store: &Store,
+    request: &MoveRequest,
+    record: &Record,
+) -> NodeApiResult<Surveyed> {
+    let state = store.0.state();
+    let (node, mut located) = (source_node(&state, request, &[])?, locate_all(store, &state));
+    let is_parent =
+        |it: &Located| state.job(&it.instance.job).is_some_and(|job| job.is_parent() && !job.stop);
+    for it in located.iter_mut().filter(|it| it.nodes.is_empty() && is_parent(it)) {
+        it.nodes.insert(node.id.clone());
     }
+    let inputs = Inputs { request, purpose: Purpose::Move, record: Some(record) };
+    survey(cx, store, node, located, inputs).await
+}
+
+/// Returns the users on `node`, and adds their data to `items`.
+fn users_on(state: &State, node: &Node, located: &[Located], items: &mut Vec<Item>) -> Vec<User> {
+    let here = located.iter().filter(|it| it.nodes.contains(&node.id)).map(|it| &it.instance);
+    here.filter_map(|it| users::user(state.job(&it.job)?, it.clone(), node, items)).collect()
+}
+
+/// Returns the paths that the jobs on the request's destination write, apart from system jobs.
+fn arrived(state: &State, request: &MoveRequest, located: &[Located]) -> Vec<PathBuf> {
+    let Ok(Some(node)) = find_node(state, &request.to) else { return Vec::new() };
+    let mut items = Vec::new();
+    let all = users_on(state, &node, located, &mut items);
+    let uses = all.iter().filter(|it| !it.is_system).flat_map(|it| &it.uses);
+    let paths = uses.filter(|it| it.writes).map(|it| items[it.item].path.clone());
+    paths.filter(|it| stead_inventory::system::holds_data(it, true)).collect()
+}
+
+async fn survey(
+    cx: &Moves,
+    store: &Store,
+    node: Arc<Node>,
+    located: Vec<Located>,
+    Inputs { request, purpose, record }: Inputs<'_>,
+) -> NodeApiResult<Surveyed> {
+    let state = store.0.state();
+    let mut items = users::dynamic_items(&state, &node);
+    let mut all = users_on(&state, &node, &located, &mut items);
     for user in &mut all {
         if purpose == Purpose::Standby {
             user.moves_with_job = true;
@@ -205,42 +295,61 @@ pub(super) async fn select(
     let remote = Remote { cx, store, node: &node.id, move_id: "" };
     let inventory = remote.watched(inventory(&cx.backups, &node)).await?;
     users::add_inventory(&inventory, &mut all, &mut items);
-    let named = (!request.volume.is_empty()).then(|| named_item(request, &node, &mut items));
-    let named = named.transpose()?;
+    let mut whole = record.map(|record| Whole::new(record, arrived(&state, request, &located)));
+    if let Some(whole) = &mut whole {
+        whole.extend(&node, &inventory, &app_directories(store)?, &mut all, &mut items);
+    }
+    let is_path = whole.is_some() && request.volume.starts_with('/');
+    let named =
+        (!request.volume.is_empty() && !is_path).then(|| named_item(request, &node, &mut items));
+    let mut named = named.transpose()?;
     for used in all.iter().flat_map(|user| &user.uses) {
         items[used.item].is_written |= used.writes;
     }
-    let found: Vec<Found> = remote.call(Action::InspectSource(items.clone())).await?;
-    if found.len() != items.len() {
-        return Err(fail(ErrorKind::Internal, format!("invalid response of node {}", node.name)));
+    let mut found: Vec<Found> = Vec::new();
+    loop {
+        let first = found.len();
+        found.extend(remote.call::<Vec<_>>(Action::InspectSource(items[first..].to_vec())).await?);
+        if found.len() != items.len() {
+            let text = format!("invalid response of node {}", node.name);
+            return Err(fail(ErrorKind::Internal, text));
+        }
+        Whole::add_mounts(first, &found, &mut all, &mut items);
+        if found.len() == items.len() {
+            break;
+        }
     }
     let real = items.iter().zip(&found).map(|(item, found)| match found {
         Found::Data(data) => Some(data.real.clone()),
         Found::Refused(_) => Some(item.path.clone()),
         Found::Missing | Found::NotLocal(_) => None,
     });
-    let real = real.collect();
-    let uses: Vec<_> = all.iter().map(|user| user.uses.clone()).collect();
-    let survey = Survey::new(items, real, all);
-    let mut request = MoveRequest { from: node.id.to_string(), ..request.clone() };
-    let Some(seed) = seed(&survey, &mut request, named) else { return Ok(None) };
-    let selection = survey.complete(seed);
-    let mounts = selection.users.iter().flat_map(|user| uses[*user].clone());
-    let foreign = mounts.filter(|used| matches!(found[used.item], Found::NotLocal(_))).collect();
-    let selected = Selected { purpose, node, request, survey, found, selection, foreign };
-    check(&selected).map(|()| Some(selected))
+    let mut real: Vec<_> = real.collect();
+    let mounted = |user: &User| {
+        let is_kept = |it: &Use| whole.as_ref().is_none_or(|whole| whole.needs(it, user, &items));
+        user.uses.iter().copied().filter(is_kept).collect()
+    };
+    let uses = all.iter().map(mounted).collect();
+    if let Some(whole) = &mut whole {
+        whole.arrange(&found, &mut real, &mut all, &mut items);
+        named = named.or_else(|| items.iter().position(|it| is_path && it.name == request.volume));
+    }
+    let left = whole.map(|it| it.left).unwrap_or_default();
+    Ok(Surveyed { node, survey: Survey::new(items, real, all), found, uses, named, left })
 }
 
 /// Returns the start of the selection. A request that names only a node is given a subject.
 fn seed(survey: &Survey, request: &mut MoveRequest, named: Option<usize>) -> Option<Selection> {
-    if let Some(item) = named {
+    if let Some(item) = named.filter(|it| survey.real(*it).is_some() || !survey.item(*it).is_whole)
+    {
         return Some(Selection { items: [item].into(), ..Selection::default() });
     }
     if request.job.is_empty() {
-        let next = survey.next_to_evacuate()?;
+        let next = request.volume.is_empty().then(|| survey.next_to_evacuate()).flatten()?;
         let Some(user) = next.users.first() else {
-            let volume = survey.item(*next.items.first()?).volume()?;
-            (request.namespace, request.volume) = (volume.namespace.clone(), volume.id.clone());
+            let item = survey.item(*next.items.first()?);
+            request.volume.clone_from(item.volume().map_or(&item.name, |it| &it.id));
+            request.namespace = item.volume().map(|it| it.namespace.clone()).unwrap_or_default();
             return Some(next);
         };
         let key = &survey.users()[*user].instance.job;

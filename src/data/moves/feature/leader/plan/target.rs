@@ -23,7 +23,8 @@ use crate::feature::journal::{Instance, Item, Journal, Kind, Step};
 use crate::feature::leader::claims::{self, Placement};
 use crate::feature::leader::remote::Remote;
 use crate::feature::leader::selection::{Use, User};
-use crate::feature::leader::{constraints, jobs};
+use crate::feature::leader::server::Seal;
+use crate::feature::leader::{constraints, jobs, users};
 use crate::feature::protocol::{Action, Data, Found};
 use crate::feature::{Moves, conflict};
 
@@ -63,7 +64,8 @@ pub(super) async fn fit_data(
     node: &Arc<Node>,
 ) -> NodeApiResult<Journal> {
     let indexes: Vec<usize> = selected.selection.items.iter().copied().collect();
-    if indexes.len() > MAX_ITEMS {
+    let roots: Vec<usize> = selected.survey.roots().filter(|_| selected.is_whole).collect();
+    if indexes.iter().filter(|it| !selected.is_whole || roots.contains(it)).count() > MAX_ITEMS {
         return Err(conflict(format!(
             "more than {MAX_ITEMS} volumes and paths must move together"
         )));
@@ -76,24 +78,33 @@ pub(super) async fn fit_data(
         return Err(fail(ErrorKind::Internal, format!("invalid response of node {}", node.name)));
     }
     let (state, mut copies, mut warnings) = (store.0.state(), Copies::new(), Vec::new());
+    let (mut seals, mut edited) = (Vec::new(), Vec::new());
     for ((index, item), there) in indexes.into_iter().zip(items).zip(found) {
-        let name = item.name.clone();
+        let (name, here) = (item.name.clone(), &selected.found[index]);
         let follows_jobs = read_only::follows_jobs(&state, selected, node, &item);
-        let copy = decide(item, &selected.found[index], &there, selected, follows_jobs);
+        let compared = read_only::compare(remote, selected, index, &item, &there).await?;
+        if item.is_whole && roots.contains(&index) {
+            let path = selected.survey.real(index).unwrap_or(&item.path).to_owned();
+            seals.push(Seal { path, cuts: item.cuts.clone(), time: compared.unwrap_or_default() });
+        }
+        if compared.is_some() {
+            continue;
+        }
         let refused = |reason| {
-            conflict(format!(
-                "failed to {} {name} to {}: {reason}",
-                selected.purpose.verb(),
-                node.name
-            ))
+            let (verb, to) = (selected.purpose.verb(), &node.name);
+            conflict(format!("failed to {verb} {name} to {to}: {reason}"))
         };
-        let copy = copy.map_err(refused)?;
-        warnings.extend(read_only::warning(selected, index, node, &there, copy.is_some()));
+        let copy = decide(item, here, &there, selected, follows_jobs).map_err(refused)?;
+        let warning = read_only::warning(selected, index, node, &there, copy.is_some());
+        if let (Some(_), Found::Data(here), Found::Data(there)) = (&warning, here, &there) {
+            edited.extend((follows_jobs && there.modified > here.modified).then_some(name));
+        }
+        warnings.extend(warning);
         copies.extend(copy.map(|item| (index, item)));
     }
     let mut plan = journal(&state, selected, node, &copies)?;
     plan.view.warnings.extend(warnings);
-    Ok(plan)
+    Ok(Journal { seals, edited, ..plan })
 }
 
 /// Returns an item with its path on `node`.
@@ -133,13 +144,20 @@ fn decide(
     let Found::Data(here) = here else { return Ok(None) };
     let path = item.target_path.display();
     let (overwrite, hint) = match selected.purpose {
+        Purpose::Move if item.is_whole => (
+            selected.request.overwrite,
+            "-overwrite moves its content to the trash, and -skip leaves the path out",
+        ),
         Purpose::Move => (selected.request.overwrite, "-overwrite moves its content to the trash"),
         Purpose::Standby => {
             (!item.is_written, "move its content elsewhere, or name another standby")
         }
     };
     let can_stand_in = |there: &Data| {
-        if follows_jobs {
+        if item.is_whole {
+            // The comparison has found a difference.
+            false
+        } else if follows_jobs {
             // An equal file may be edited before the last pass of this plan.
             there.identity == here.identity
         } else if item.is_project_file {
@@ -150,6 +168,9 @@ fn decide(
     };
     let is_new = match there {
         Found::Missing => true,
+        Found::NotLocal(reason) if item.is_whole => {
+            return Err(format!("{reason}; hint: copy it yourself, and leave it out with -skip"));
+        }
         Found::NotLocal(_) if !item.is_written => return Ok(None),
         Found::Refused(reason) | Found::NotLocal(reason) => return Err(reason.clone()),
         Found::Data(there) if !item.is_written && can_stand_in(there) => return Ok(None),
@@ -164,7 +185,9 @@ fn decide(
         }
         Found::Data(_) => false,
     };
-    Ok(Some(Item { is_new, is_file: here.is_file, ..item }))
+    let has_same_path = item.path == item.target_path && selected.purpose == Purpose::Move;
+    let parents = if has_same_path { here.parents.clone() } else { Vec::new() };
+    Ok(Some(Item { is_new, is_file: here.is_file, parents, ..item }))
 }
 
 /// Returns the copies that are not within another.
@@ -234,6 +257,9 @@ fn journal(
         is_late: false,
         resumed: None,
         pins: Vec::new(),
+        seals: Vec::new(),
+        broken: Vec::new(),
+        edited: Vec::new(),
         request: MoveRequest { to: node.id.to_string(), ..selected.request.clone() },
         source: source.id.clone(),
         target: node.id.clone(),
@@ -249,6 +275,8 @@ fn journal(
         return Ok(journal);
     }
     for key in journal.jobs() {
+        let broken = state.job(&key).map(|job| jobs::broken_groups(state, job)).unwrap_or_default();
+        journal.broken.extend(broken.into_iter().map(|group| (key.clone(), group)));
         if state.job(&key).is_some_and(|job| project::is_project(job)) {
             let text = "lose their files outside volumes, and those that have exited run again";
             journal.view.warnings.push(format!("the containers of {} {text}", key.id));
@@ -261,10 +289,9 @@ fn journal(
             ));
         }
     }
-    journal
-        .view
-        .warnings
-        .extend(crate::feature::leader::users::unknown_files(state, &journal.instances));
+    if !selected.is_whole {
+        journal.view.warnings.extend(users::unknown_files(state, &journal.instances));
+    }
     if source.scheduling_eligibility != Eligibility::Eligible
         && !jobs::on_source(state, &journal).is_empty()
     {

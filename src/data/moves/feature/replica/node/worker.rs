@@ -46,7 +46,7 @@ fn encode<C: serde::Serialize>(frame: Frame<C>) -> NodeApiResult<Bytes> {
 impl Worker {
     /// Starts a process, and runs its first command.
     pub(super) async fn start(command: Command) -> NodeApiResult<(Self, Summary)> {
-        let (child, input, output) = spawn(VERB)
+        let (child, input, output) = spawn(VERB, &[])
             .map_err(|error| internal(format!("failed to start the copy process: {error}")))?;
         let next = |mut output: ChildStdout| async move {
             let (header, payload) = read_payload(&mut output).await.ok()?;

@@ -1,0 +1,120 @@
+//! Describes everything that a move of the whole server would take from a node, and what it would not.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use stead_backup::feature::node::directory_targets;
+use stead_feature::Store;
+use stead_http::node_api::NodeApiResult;
+use stead_inventory::Kind as StoreKind;
+use stead_model::{JobStatus, port_binding};
+use stead_view::MoveRequest;
+use stead_view::server_move::{self as view, Inventory, ServerMove};
+
+use super::source::{self, Surveyed};
+use crate::feature::Moves;
+use crate::feature::leader::jobs;
+use crate::feature::leader::remote::Remote;
+use crate::feature::leader::selection::User;
+use crate::feature::leader::server::Record;
+use crate::feature::protocol::Found;
+
+async fn survey(
+    cx: &Moves,
+    store: &Store,
+    request: &ServerMove,
+    record: &Record,
+) -> NodeApiResult<(Surveyed, Inventory)> {
+    let request = MoveRequest {
+        from: request.from.clone(),
+        to: request.to.clone(),
+        ..MoveRequest::default()
+    };
+    let mut surveyed = Box::pin(source::survey_whole(cx, store, &request, record)).await?;
+    let mut found = Inventory { left: std::mem::take(&mut surveyed.left), ..Inventory::default() };
+    let (state, survey) = (store.0.state(), &surveyed.survey);
+    for user in survey.users() {
+        let (instance, id) = (&user.instance, &user.instance.job.id);
+        let Some(job) = state.job(&instance.job) else { continue };
+        // The move waits for a deployment.
+        let is_deploying = state.latest_deployment(&instance.job).is_some_and(|it| it.is_active());
+        let obstacle = user.obstacle.as_ref().filter(|_| !user.is_system && !is_deploying);
+        found.blockers.extend(obstacle.map(|reason| format!("job {id} cannot move: {reason}")));
+        found.broken.extend((!jobs::broken_groups(&state, job).is_empty()).then(|| id.to_string()));
+        let networks = job.task_groups.iter().flat_map(|it| &it.networks).filter(|_| !job.stop);
+        let ports = networks.flat_map(|it| it.reserved_ports.iter().chain(&it.dynamic_ports));
+        let addresses = ports.filter_map(|it| port_binding::address(&it.label));
+        let own = addresses.filter(|it| !it.is_loopback() && !it.is_unspecified());
+        found.addresses.extend(own.map(|it| (id.to_string(), it)));
+        let would_start = !job.stop && (job.is_parent() || job.status != JobStatus::Dead);
+        if stead_inventory::of_job(job).any(|it| it.kind == StoreKind::Unknown) {
+            found.left.insert(format!("the files of the raw_exec job {id} outside its volumes"));
+            found.unconfined.extend(would_start.then(|| id.to_string()));
+        }
+    }
+    let moves = |path: &Path| {
+        let mut paths = survey.roots().filter_map(|it| survey.real(it));
+        paths.any(|it| path.starts_with(it)) || record.seals.iter().any(|it| it.covers(path))
+    };
+    for path in directory_targets(&cx.backups)?.iter().filter(|it| !moves(it.as_ref())) {
+        found.left.insert(format!("the backups in {path}, unless the new host mounts their disk"));
+    }
+    Ok((surveyed, found))
+}
+
+/// Returns [`Inventory::left`] and [`Inventory::broken`].
+pub(crate) async fn outlook(
+    cx: &Moves,
+    store: &Store,
+    request: &ServerMove,
+    record: &Record,
+) -> NodeApiResult<(BTreeSet<String>, BTreeSet<String>)> {
+    survey(cx, store, request, record).await.map(|(_, it)| (it.left, it.broken))
+}
+
+pub(crate) async fn inventory(
+    cx: &Moves,
+    store: &Store,
+    request: &ServerMove,
+    record: &Record,
+) -> NodeApiResult<Inventory> {
+    let (Surveyed { node, survey, found: states, .. }, mut found) =
+        survey(cx, store, request, record).await?;
+    for path in &record.added {
+        let index = (0..states.len()).find(|it| survey.item(*it).path == *path);
+        let reason = match index.map(|it| &states[it]) {
+            Some(Found::Missing) => "it does not exist",
+            Some(Found::NotLocal(reason)) => reason,
+            _ => continue,
+        };
+        found.blockers.insert(format!("{} cannot be copied: {reason}", path.display()));
+    }
+    let (mut trees, mut measured) = (Vec::new(), Vec::new());
+    for index in survey.roots() {
+        let item = survey.item(index);
+        if let Found::Refused(reason) = &states[index] {
+            found.blockers.insert(format!("{} cannot be copied: {reason}", item.name));
+        } else {
+            trees.extend(survey.real(index).map(|real| (real.to_owned(), item.cuts.clone())));
+            measured.push(found.stores.len());
+        }
+        let uses =
+            |it: &&User| it.uses.iter().any(|used| survey.offset(used.item, index).is_some());
+        found.stores.push(view::Store {
+            name: item.name.clone(),
+            path: item.path.clone(),
+            jobs: survey
+                .users()
+                .iter()
+                .filter(uses)
+                .map(|it| it.instance.job.id.to_string())
+                .collect(),
+            bytes: 0,
+            is_written: item.is_written,
+            is_volume: item.volume().is_some(),
+        });
+    }
+    let (_, summaries) = Remote { cx, store, node: &node.id, move_id: "" }.scan(trees).await?;
+    measured.into_iter().zip(summaries).for_each(|(at, it)| found.stores[at].bytes = it.bytes);
+    Ok(found)
+}

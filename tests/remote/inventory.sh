@@ -1,0 +1,78 @@
+# shellcheck shell=bash disable=SC2016
+# Moves a server whose apps have nested, read-only and unused data, and retires it only once it has nothing else.
+. "$REPO/tests/remote/lab.sh"
+server old 1
+server new 9
+move=(server move -from old new)
+
+# app DIRECTORY MOUNTS: starts a project.
+app() {
+  mkdir -p "old$1"
+  echo "services: {web: {image: 'bb:1', init: true, command: sleep 999, volumes: [$2]}}" >"old$1/compose.yaml"
+  on old stead compose -f "$1/compose.yaml" up </dev/null
+}
+listing() { on "$1" find /srv -mindepth 1 \( -name films -o -name .stead-backup \) -prune -o ! -name ticks -printf '%p %y %U:%G %m %l\n' -type f -exec md5sum {} + | sort; }
+
+mkdir -p old/srv/{media/{books,films,disk},users/ada/wiki,ledger,taxes/data,elsewhere,linked}
+for path in media/{books/one,films/two,wedding} users/ada/wiki/Dockerfile ledger/db taxes/data/return elsewhere/row; do
+  echo "$path" >"old/srv/$path"
+done
+ln -s /srv/elsewhere old/srv/linked/data
+on old sh -ec 'mount -t tmpfs -o mode=750 none /srv/media/disk; echo song >/srv/media/disk/song'
+echo 'plugin "raw_exec" {
+  config { enabled = true }
+}' >old/etc/stead/own.hcl
+exits 0 'has stead' stead setup -host old
+for tag in 1 2; do
+  ARCHIVE=bb.tar image_archive "bb:$tag" "{\"Labels\": {\"tag\": \"$tag\"}}"
+  eventually on old stead image load "$WORK/bb.tar"
+done
+app /srv/books /srv/media/books:/books
+app /srv/player /srv/media:/media:ro
+app /srv/linked ./data:/data
+app /srv/users/ada/wiki ./data:/data
+app /srv/taxes ./data:/data
+on old bash -e <<'END'
+stead compose -f /srv/taxes/compose.yaml down
+sed -i s/bb:1/bb:2/ /srv/*/compose.yaml /srv/users/ada/wiki/compose.yaml
+for dir in books player linked users/ada/wiki; do stead compose -f /srv/$dir/compose.yaml up </dev/null; done
+chown -R 1500:1500 /srv/users/ada
+chmod 700 /srv/users/ada
+stead job run - <<'JOB'
+job "ledger" {
+  update { min_healthy_time = "1s" }
+  group "g" {
+    task "t" {
+      driver = "raw_exec"
+      config {
+        command = "/bin/sh"
+        args    = ["-c", "while sleep 0.2; do wc -l </srv/ledger/ticks >>/srv/ledger/ticks || : >/srv/ledger/ticks; done"]
+      }
+    }
+  }
+}
+JOB
+END
+
+exits 1 'raw_exec job ledger.*-start ledger' stead "${move[@]}"
+grep -E '/srv/media +[0-9.]+ KiB' output
+grep -E 'use .* that are free in' output
+[ "$(ls new/etc/stead)" = lab.hcl ]
+move+=(-path /srv/ledger -start ledger -skip /srv/media/films)
+mkdir -p new/srv/media/books
+echo other | tee new/srv/media/{books/one,wedding}
+exits 1 '/srv/media/books is not empty' stead "${move[@]}"
+rm new/srv/media/books/one
+exits 1 '/srv/media is not empty.*-skip' stead "${move[@]}"
+rm new/srv/media/wedding
+
+exits 0 'has moved to new' stead "${move[@]}"
+diff <(listing old) <(listing new)
+[ ! -e new/srv/media/films ]
+diff new/srv/ledger/ticks <(seq 0 999999) | head -n 1 | grep -E '^[0-9]+a'
+[ "$(wc -l <new/srv/ledger/ticks)" -gt "$(wc -l <old/srv/ledger/ticks)" ]
+for name in wiki linked; do exits 0 'with its data' on new stead undo -yes $name; done
+
+echo late >old/srv/media/birthday
+exits 1 '/srv/media has changed on the old host' stead server move -retire -from old new
+exits 0 'is retired' stead server move -retire -skip /srv/media -from old new
