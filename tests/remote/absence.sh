@@ -24,7 +24,7 @@ echo one >host3/srv/wiki/settings
 service="services: {web: {image: 'bb:1', init: true, restart: always, command: sleep 9999, volumes: ['data:/data'"
 printf '%s]}}\nvolumes: {data: {}}\n' "$service" >host3/srv/notes/compose.yaml
 printf "%s, './settings:/settings:ro']}}\nvolumes: {data: {}}\n%b" "$service" \
-  'x-stead-standby: true\nx-stead-failover: auto\nx-stead-standby-interval: 5s\n' >host3/srv/wiki/compose.yaml
+  'x-stead-standby: host3\nx-stead-failover: auto\nx-stead-standby-interval: 5s\n' >host3/srv/wiki/compose.yaml
 on host3 bash -e <<'END'
 for app in notes wiki; do stead compose -f /srv/$app/compose.yaml up </dev/null; done
 stead compose -p wiki exec -T web sh -c 'echo before >/data/row' </dev/null
@@ -53,7 +53,7 @@ for id in $others; do stead node eligibility -enable "$id"; done
 END
 eventually prints current on host1 stead job standby
 
-writes() { [ "$(<host3/srv/rows/time)" -ge $((EPOCHSECONDS - 2)) ] && prints '^running' on host1 stead job allocs -t '{{ (index . 0).ClientStatus }}' rows; }
+writes() { [ "$(<host3/srv/rows/time)" -ge $((EPOCHSECONDS - 2)) ] && prints ' run +running' on host1 stead job allocs rows; }
 has_alerts() { [ "$(jq -r ".Alerts[].State" alerts | xargs)" = "$1" ]; }
 # away STATES: stops the node for longer than the grace of a failed placement.
 away() {

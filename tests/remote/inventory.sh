@@ -13,8 +13,8 @@ app() {
 }
 listing() { on "$1" find /srv -mindepth 1 \( -name films -o -name .stead-backup \) -prune -o ! -name ticks -printf '%p %y %U:%G %m %l\n' -type f -exec md5sum {} + | sort; }
 
-mkdir -p old/srv/{media/{books,films,disk},users/ada/wiki,ledger,taxes/data,elsewhere,linked}
-for path in media/{books/one,films/two,wedding} users/ada/wiki/Dockerfile ledger/db taxes/data/return elsewhere/row; do
+mkdir -p old/srv/{media/{books,films,disk},users/ada/wiki,ledger,taxes/data,elsewhere,linked,source,tool}
+for path in media/{books/one,films/two,wedding} users/ada/wiki/Dockerfile ledger/db taxes/data/return elsewhere/row source/Dockerfile tool/out; do
   echo "$path" >"old/srv/$path"
 done
 ln -s /srv/elsewhere old/srv/linked/data
@@ -23,7 +23,7 @@ echo 'plugin "raw_exec" {
   config { enabled = true }
 }' >old/etc/stead/own.hcl
 exits 0 'has stead' stead setup -host old
-for tag in 1 2; do
+for tag in 1 2 unused; do
   ARCHIVE=bb.tar image_archive "bb:$tag" "{\"Labels\": {\"tag\": \"$tag\"}}"
   eventually on old stead image load "$WORK/bb.tar"
 done
@@ -32,6 +32,7 @@ app /srv/player /srv/media:/media:ro
 app /srv/linked ./data:/data
 app /srv/users/ada/wiki ./data:/data
 app /srv/taxes ./data:/data
+sed -i 's|}}$|}, tool: {build: /srv/source, profiles: [tools], volumes: [/srv/tool:/tool]}}|' old/srv/books/compose.yaml
 on old bash -e <<'END'
 stead compose -f /srv/taxes/compose.yaml down
 sed -i s/bb:1/bb:2/ /srv/*/compose.yaml /srv/users/ada/wiki/compose.yaml
@@ -58,6 +59,8 @@ exits 1 'raw_exec job ledger.*-start ledger' stead "${move[@]}"
 grep -E '/srv/media +[0-9.]+ KiB' output
 grep -E 'use .* that are free in' output
 [ "$(ls new/etc/stead)" = lab.hcl ]
+exits 1 'mounts /srv/media; hint: create' stead "${move[@]}" -start ledger -skip /srv/media
+exits 1 '/srv/typo does not exist' stead "${move[@]}" -start ledger -skip /srv/typo
 move+=(-path /srv/ledger -start ledger -skip /srv/media/films)
 mkdir -p new/srv/media/books
 echo other | tee new/srv/media/{books/one,wedding}
@@ -69,10 +72,20 @@ rm new/srv/media/wedding
 exits 0 'has moved to new' stead "${move[@]}"
 diff <(listing old) <(listing new)
 [ ! -e new/srv/media/films ]
-diff new/srv/ledger/ticks <(seq 0 999999) | head -n 1 | grep -E '^[0-9]+a'
+awk '$0 != NR - 1 { exit 1 }' new/srv/ledger/ticks
 [ "$(wc -l <new/srv/ledger/ticks)" -gt "$(wc -l <old/srv/ledger/ticks)" ]
 for name in wiki linked; do exits 0 'with its data' on new stead undo -yes $name; done
 
+on new stead image list | grep bb:unused
+
 echo late >old/srv/media/birthday
 exits 1 '/srv/media has changed on the old host' stead server move -retire -from old new
-exits 0 'is retired' stead server move -retire -skip /srv/media -from old new
+exits 0 'leave behind /srv/media/films' stead server move -retire -dry-run -skip /srv/media -from old new
+
+# The way back takes the added path along, and keeps the one that was left out.
+back=(server move -overwrite -start ledger -from new old)
+exits 1 '/srv/media/disk is a mount point only on this node' stead "${back[@]}"
+exits 0 'has moved to old' stead "${back[@]}" -skip /srv/media/disk
+[ -e old/srv/media/films/two ]
+cmp -n "$(stat -c %s new/srv/ledger/ticks)" {new,old}/srv/ledger/ticks
+exits 0 'is retired' stead server move -retire -from new old

@@ -22,6 +22,16 @@ pub struct ServerMove {
     pub skipped: BTreeSet<PathBuf>,
 }
 
+/// An image that moves with its server, and the name that it gets.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ServerImage {
+    pub from: String,
+    pub to: String,
+    pub id: String,
+    pub reference: String,
+}
+
 /// The data that a node still has to hand over.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -35,6 +45,10 @@ pub struct Inventory {
     pub unconfined: BTreeSet<String>,
     /// The IDs of the jobs that publish a port on one address of the node, with that address.
     pub addresses: BTreeSet<(String, IpAddr)>,
+    /// The paths that are left out, and that a job mounts.
+    pub needed: BTreeSet<PathBuf>,
+    /// The paths that a system job writes, unless they are left out.
+    pub of_system_jobs: BTreeSet<PathBuf>,
     /// IDs of the jobs that were not working before the move.
     pub broken: BTreeSet<String>,
     /// Each copied store that has changed on the old node since, with one changed path.

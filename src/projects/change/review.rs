@@ -110,13 +110,7 @@ pub(crate) async fn review(
                 .as_ref()
                 .is_some_and(|it| works(store, &it.job, &plan.new_code, &scope.broken))
         });
-    let replaces = parts().any(|part| {
-        let mut old = part.before.iter().flat_map(|it| image_pin::tasks(&it.job));
-        old.any(|(group, task)| {
-            plan.new_code.contains(&task.name) || part.after.job.group(&group.name).is_none()
-        })
-    });
-    let restricts = || parts().any(Part::restricts);
+    let replaces = parts().any(|part| part.replaces(&plan.new_code));
     journal.rolls_back = match origin {
         _ if !proposal.points.is_empty() => false,
         // A new job file is stopped after its failure.
@@ -125,19 +119,32 @@ pub(crate) async fn review(
         }),
         // As under Docker, a failed container stays for inspection, unless it has replaced one with data.
         // The previous container may keep running, and only a rollback gives it a new restriction.
-        Origin::Up => may_judge && has_worked && replaces && (journal.data.exists() || restricts()),
+        Origin::Up => {
+            may_judge
+                && has_worked
+                && replaces
+                && (journal.data.exists() || parts().any(Part::restricts))
+        }
         Origin::Edit => may_judge && has_worked,
         Origin::Undo | Origin::Restore | Origin::JobFile | Origin::StateSnapshot => false,
     };
     journal.progress.is_judged =
         journal.rolls_back || (starts && (proposal.is_unattended() || origin == Origin::Undo));
-    if let Some(version) = restartable.filter(|_| journal.rolls_back) {
-        proposal.parts[0].before = Some(version);
+    if journal.rolls_back && restartable.is_some() {
+        proposal.parts[0].before = restartable;
     }
     Ok(found)
 }
 
 impl Part {
+    /// Whether the new version removes a container, or gives one `new_code`.
+    fn replaces(&self, new_code: &BTreeSet<String>) -> bool {
+        let mut old = self.before.iter().flat_map(|it| image_pin::tasks(&it.job));
+        old.any(|(group, task)| {
+            new_code.contains(&task.name) || self.after.job.group(&group.name).is_none()
+        })
+    }
+
     /// Whether the new version admits fewer clients anywhere.
     pub(crate) fn restricts(&self) -> bool {
         let before = self.before.as_ref();

@@ -79,28 +79,40 @@ pub(crate) async fn draft(
         && has_same_images
         && draft.preview.lines.iter().all(|it| it.effect == Effect::Unchanged)
     {
-        // The change has done nothing but open the app, as `-public` does.
-        if !undo.has_old_access {
-            let closing = Undo { has_old_access: true, ..undo.clone() };
-            let found =
-                Box::pin(self::draft(cx, session, record, &closing, expected_version)).await;
-            if let Ok((target, Some(old))) = found
-                && stead_plan::access::only_closes(&today.job, &old.0.version.job)
-            {
-                return Ok((target, Some(old)));
-            }
-        }
-        let text = format!(
-            "version {number} has the same code and values, and an undo keeps today's access \
-             settings; hint: select an earlier version with -to, or pass -old-access"
-        );
-        return Err(fail(ErrorKind::Conflict, text).into());
+        let found = Box::pin(close(cx, session, record, undo, expected_version, &today.job)).await;
+        return found.ok_or_else(|| nothing_to_undo(number));
     }
     draft.version.images = images;
     let nodes = data::nodes(&session.store, &draft.version.job);
     code::select_images(cx, &session.store, &mut draft.version, &today.images, nodes.first())
         .await?;
     Ok((target, Some((draft, points))))
+}
+
+/// Returns the undo of a change that has done nothing but open the app, as `-public` does.
+async fn close(
+    cx: &Changes,
+    session: &Session,
+    record: &Record,
+    undo: &Undo,
+    expected_version: Option<u64>,
+    today: &Job,
+) -> Option<(Event, Option<(Draft, Vec<Point>)>)> {
+    if undo.has_old_access {
+        return None;
+    }
+    let closing = Undo { has_old_access: true, ..undo.clone() };
+    let found = Box::pin(draft(cx, session, record, &closing, expected_version)).await.ok()?;
+    let old = &found.1.as_ref()?.0.version.job;
+    stead_plan::access::only_closes(today, old).then_some(found)
+}
+
+fn nothing_to_undo(number: u64) -> Rejection {
+    let text = format!(
+        "version {number} has the same code and values, and an undo keeps today's access \
+         settings; hint: select an earlier version with -to, or pass -old-access"
+    );
+    fail(ErrorKind::Conflict, text).into()
 }
 
 async fn select(
@@ -192,7 +204,7 @@ async fn backup_of(session: &Session, target: &Event, points: &[Point]) -> NodeA
         .iter()
         .flat_map(|it| it.volumes.keys())
         .filter_map(|id| crate::node(store, &id.clone().into()).ok());
-    // A failover takes no snapshots along.
+    // The snapshots follow a failover only once their node responds.
     if let Some(old) =
         taken_on.find(|it| found.is_none() && !here.is_empty() && !here.contains(&it.id))
     {

@@ -203,7 +203,7 @@ proptest! {
         keep(&narrowed(&today, &then), &mut undone);
         prop_assert!(!kinds(&today, &undone, &Facts::default()).contains(&Kind::Opens));
         let has = |job: &Job, tag: &str| {
-            job.task_groups.iter().flat_map(|it| it.all_services()).any(|it| it.tags.iter().any(|it| it == tag))
+            job.task_groups.iter().flat_map(stead_model::TaskGroup::all_services).any(|it| it.tags.iter().any(|it| it == tag))
         };
         for tag in ["ingress.login=true", "ingress.private=true"] {
             let is_served = !Options::of_job(&today).domains.is_empty();

@@ -23,6 +23,7 @@ mod fingerprint;
 mod follow;
 mod images;
 mod install;
+mod paths;
 mod plan;
 #[doc(hidden)]
 pub mod points;

@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2016
 # Argument: one of the functions below. Each checks as a visitor that an app keeps its protection.
 # agent: acl { enabled = true }
 # agent: ingress { traefik_tags = true }

@@ -84,7 +84,7 @@ fn a_stuck_undo_keeps_its_lease_until_it_is_abandoned_and_loses_nothing() {
     let result = await_restore(server, &restore);
     assert!(result["Warnings"].to_string().contains("not undone yet"), "{result}");
     server.ok(&["system", "gc"]);
-    server.fails(&["job", "start", "app"], &format!("is locked by restore {restore}"));
+    server.fails(&["job", "stop", "-detach", "app"], &format!("is locked by restore {restore}"));
     await_stuck(server);
     server.ok(&["operation", "cancel", &restore]);
 

@@ -335,7 +335,7 @@ fn a_stopped_database_is_no_lost_node_and_a_manual_partner_departs_with_it() {
 }
 
 #[test]
-fn a_drain_lets_a_change_get_its_verdict_and_undo_names_the_node_of_the_snapshot() {
+fn a_drain_lets_a_change_get_its_verdict_and_its_snapshot_follows() {
     let Some(lab) = Nodes::start(STEAD, 2, NO_MESH) else { return };
     let (server, source) = (lab.server(), lab.name(1));
     up(&lab, "db", "x-stead-standby: true\nx-stead-failover: auto", "back", &["-node", &source]);
@@ -346,8 +346,10 @@ fn a_drain_lets_a_change_get_its_verdict_and_undo_names_the_node_of_the_snapshot
     assert_eq!(node_of(&lab, "db"), 0);
     assert_eq!(server.api("/v1/changes?job=db")[0]["Status"], "applied");
     server.watch("/v1/operations", "the failover has ended", |it| (*it == json!([])).then_some(()));
-    let error = fails(&lab, 1, &["undo", "-yes", "db"]);
-    assert!(error.contains(&format!("was taken on {source}")), "{error}");
+    eventually("the snapshot has followed", || {
+        server.as_root(&["undo", "-dry-run", "db"]).status.success().then_some(())
+    });
+    assert!(server.ok(&["undo", "-yes", "db"]).contains("with its data"));
 }
 
 #[test]

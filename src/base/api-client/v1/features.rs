@@ -78,6 +78,7 @@ routes! {
     start_move() = PUT "moves" -> Move;
     server_inventory() = GET "moves/server" -> server_move::Inventory;
     begin_server_move() = PUT "moves/server" -> Ignored;
+    copy_server_image() = PUT "moves/server/image" -> bool;
     cancel_move() = PUT "moves/cancel" -> Move;
     discard_move() = PUT "moves/discard" -> Move;
     failovers() = GET "failovers" -> Vec<Failover>;

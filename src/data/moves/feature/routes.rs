@@ -37,6 +37,8 @@ pub(super) const ALL: &[Route<Moves>] = routes! { |cx: Moves, r|
         => respond(&server::inventory(cx, &cx.store()?, &decode(r.param("request").as_bytes())?).await?);
     Put "moves/server", Management, Leader
         => respond(&server::begin(cx, &cx.store()?, &decode(r.body)?).await?);
+    Put "moves/server/image", Management, Leader
+        => respond(&server::copy_image(cx, &cx.store()?, &decode(r.body)?).await?);
     Put "moves/cancel", Management, Leader
         => respond(&cancel(cx, &cx.store()?, r.param("id")).await?);
     Put "moves/discard", Management, Leader

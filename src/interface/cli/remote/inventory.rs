@@ -125,11 +125,23 @@ pub(super) fn print_plan(
     Ok(problems)
 }
 
-pub(super) fn print_left(inventory: &Inventory, request: &ServerMove) {
-    let skipped = request.skipped.iter().map(|it| it.display().to_string());
-    for text in inventory.left.iter().cloned().chain(skipped) {
-        print(&format!("- leave behind {text}"));
+pub(super) fn print_left(inventory: &Inventory) {
+    inventory.left.iter().for_each(|text| print(&format!("- leave behind {text}")));
+}
+
+/// Returns a reason for each path that is left out, and without which an app cannot start on `new`.
+pub(super) fn missing_paths(
+    inventory: &Inventory,
+    new: &mut Login,
+) -> Result<Vec<String>, Failure> {
+    let mut found = Vec::new();
+    for path in inventory.needed.iter().map(|it| it.to_string_lossy()) {
+        let test = format!("test -e {}", ShellWord(&path));
+        if new.shell.run(&test, &mut |_| {}).map_err(failed(&new.host))? != 0 {
+            found.push(format!("an app mounts {path}; hint: create or mount it on {}", new.host));
+        }
     }
+    Ok(found)
 }
 
 /// Returns the reasons why the move must not begin. The jobs in `started` may start without their files.
@@ -145,10 +157,10 @@ pub(super) fn blockers(inventory: &Inventory, started: &[String]) -> Vec<String>
 }
 
 /// Fails if the old host has data that the new one may lack. The caller checks the volumes.
-pub(super) fn check_verified(inventory: &Inventory) -> Result<(), Failure> {
-    let unverified = inventory.stores.iter().filter(|it| !it.is_volume);
-    let unverified: Vec<_> =
-        unverified.map(|it| format!("{} has not moved", it.path.display())).collect();
+pub(super) fn check_verified(inventory: &Inventory, leaves_volumes: bool) -> Result<(), Failure> {
+    let paths = inventory.stores.iter().filter(|it| !it.is_volume).map(|it| &it.path);
+    let paths = paths.chain(inventory.of_system_jobs.iter().filter(|_| !leaves_volumes));
+    let unverified: Vec<_> = paths.map(|it| format!("{} has not moved", it.display())).collect();
     let changed = inventory.changed.iter().map(|(store, path)| {
         format!(
             "{} has changed on the old host since it moved, at {}",

@@ -249,9 +249,10 @@ fn check_data(
             .hint(format!("it runs stead {}; upgrade it first with `stead setup`", source.version))
     })?;
     let mut problems = inventory::print_plan(&found, new, args.overwrite)?;
-    inventory::print_left(&found, &request);
+    inventory::print_left(&found);
     // The step of an earlier command may be filling those paths.
     problems.retain(|_| joined.is_none());
+    problems.extend(inventory::missing_paths(&found, new)?);
     problems.extend(inventory::blockers(&found, &args.start));
     if problems.is_empty() {
         return Ok(found.broken);
@@ -390,11 +391,13 @@ fn check_moved(
         let request = args.choices.request(from, node.as_deref());
         let found = inventory::read(new, &request)?;
         check_running(new, source, &found.broken)?;
-        inventory::check_verified(&found)?;
-        inventory::print_left(&found, &request);
+        inventory::check_verified(&found, args.leave_volumes)?;
+        inventory::print_left(&found);
     }
     let mut data = new.get(&v1::node_data())?;
     data.retain(|it| Some(it.node_id.as_str()) == source.node.as_deref() && !args.leave_volumes);
+    // The inventory has checked each bind mount.
+    data.retain(|it| it.volumes.iter().any(|name| name != "(bind mounts)"));
     data.first().map_or(Ok(()), |it| {
         Err(Failure::new(it.summary()).hint("copy the data that you need, and pass -leave-volumes"))
     })
@@ -437,7 +440,8 @@ fn retire(args: &Args, old: &mut Login, new: &mut Login) -> Outcome {
     print("==> Removing the old host");
     // The lock comes first, so that the queries see the result of an earlier command.
     new.output("wait for an earlier command", LOCK)?;
-    let flag = if args.leave_volumes { "-leave-volumes" } else { "" };
+    // `check_moved` has decided about the volumes.
+    let flag = "-leave-volumes";
     if new.get(&v1::raft())?.servers.iter().any(|it| it.id == source.server) {
         new.stead(&format!(
             "operator raft remove-peer {flag} -peer-id {}",

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::json;
 use stead_api_client::v1;
 use stead_sys::clock;
-use stead_view::server_move::ServerMove;
+use stead_view::server_move::{ServerImage, ServerMove};
 use stead_view::{JobReport, Move, MoveRequest};
 
 use crate::client::{Client, ClientError};
@@ -68,7 +68,7 @@ pub(super) async fn run(args: Args, client: &Client) -> Outcome {
         }
     }
     while moves::complete(client, &all).await? {}
-    report_images(client, &all.from).await.map(|()| 0)
+    copy_images(client, &all).await.map(|()| 0)
 }
 
 /// Returns whether the job is still on the other node. Fails if it cannot move.
@@ -112,12 +112,24 @@ async fn prepare(
     if problems.is_empty() { Ok(requests) } else { Err(Failure::new(problems.join("\n"))) }
 }
 
-async fn report_images(client: &Client, from: &str) -> Result<(), Failure> {
+/// Copies the built and loaded images that no job has taken along, such as those of an app that is down.
+async fn copy_images(client: &Client, all: &MoveRequest) -> Result<(), Failure> {
     let here = client.call(v1::images(), CONTEXT).await?;
-    let there = client.call(v1::images().with("node_id", from), CONTEXT).await?;
-    let missing = there.into_iter().filter(|image| here.iter().all(|it| it.id != image.id));
-    let mut left: Vec<String> = missing.flat_map(|it| it.references).collect();
-    left.retain(|name| !here.iter().any(|it| it.references.contains(name)));
+    let mut left = Vec::new();
+    for image in client.call(v1::images().with("node_id", &all.from), CONTEXT).await? {
+        for reference in image
+            .references
+            .into_iter()
+            .filter(|name| here.iter().all(|it| !it.references.contains(name)))
+        {
+            let (from, to, id) = (all.from.clone(), all.to.clone(), image.id.clone());
+            let request = ServerImage { from, to, id, reference };
+            let call = v1::copy_server_image().body(&request);
+            if !client.call(call, CONTEXT).await? && here.iter().all(|it| it.id != image.id) {
+                left.push(request.reference);
+            }
+        }
+    }
     if !left.is_empty() {
         output::note(format!(
             "note: these images were not copied: {}\n\

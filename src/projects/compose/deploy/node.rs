@@ -37,7 +37,11 @@ impl Cluster {
     ) -> Result<Self, Error> {
         let nodes = api.get(v1::nodes(), &[403], "list the nodes").await?;
         let volumes = api.get(v1::host_volumes(), &[403], "list the volumes").await?;
-        let mut current = pinned;
+        // A project whose node was removed gets another one, unless its volumes are still recorded there.
+        let exists = |id: &String| {
+            nodes.as_ref().is_none_or(|all: &Vec<NodeStub>| all.iter().any(|it| it.id == *id))
+        };
+        let mut current = pinned.filter(exists);
         if current.is_none() {
             let allocs = api.get(v1::job_allocs(project), &[403, 404], "list the allocations");
             let allocs = allocs.await?.unwrap_or_default();

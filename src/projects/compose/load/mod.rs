@@ -90,6 +90,11 @@ pub struct Loaded {
 stead_sys::redacted_debug!(Loaded, project, diagnostics);
 
 impl Loaded {
+    pub(crate) fn build_contexts(&self) -> impl Iterator<Item = PathBuf> {
+        let services = self.document["services"].as_object().into_iter().flatten();
+        services.filter_map(|(_, it)| it["build"]["context"].as_str()).map(Into::into)
+    }
+
     /// Whether a diagnostic is an error.
     pub fn has_errors(&self) -> bool {
         self.diagnostics.iter().any(Diagnostic::is_error)

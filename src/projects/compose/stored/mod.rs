@@ -40,6 +40,24 @@ pub fn inspect(name: &str, definition: &Definition) -> Option<(crate::Project, V
     Some((loaded.project, inputs.unset.into_iter().collect()))
 }
 
+/// Returns the sources of the bind mounts and the build contexts of a project from a directory, in all
+/// its profiles.
+#[doc(hidden)]
+pub fn host_paths(name: &str, definition: &Definition) -> Vec<PathBuf> {
+    let mut all = definition.clone();
+    (all.settings.profiles, all.settings.services) = (vec!["*".to_owned()], Vec::new());
+    let loaded = replay(name, &all).or_else(|_| replay(name, definition)).ok();
+    let Some((loaded, _)) = loaded.filter(|_| definition.settings.directory.is_some()) else {
+        return Vec::new();
+    };
+    let mounts = loaded.project.services.iter().flat_map(|it| &it.volumes);
+    let binds = mounts.filter_map(|it| match &it.kind {
+        crate::project::MountKind::Bind { source, .. } => Some(source.clone()),
+        _ => None,
+    });
+    binds.chain(loaded.build_contexts()).filter(|it| it.is_absolute()).collect()
+}
+
 /// Returns the job of a definition, as far as it does not depend on the cluster or on images.
 #[doc(hidden)]
 pub fn draft(name: &str, definition: &Definition) -> Option<Job> {

@@ -1,5 +1,6 @@
 //! The leader's requests to the two nodes of a move.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,8 +16,9 @@ use stead_state::{Table, Topic};
 use stead_sys::error::{Error, ErrorKind};
 
 use crate::feature::Moves;
+use crate::feature::journal::{Item, Kind};
 use crate::feature::node::scan::{Summary, Tree};
-use crate::feature::protocol::{Action, Call};
+use crate::feature::protocol::{Action, Call, Found};
 
 /// Timeout of one request to a node that is up. Reading back a large volume takes hours.
 const REQUEST_TIMEOUT: Duration = Duration::from_hours(24);
@@ -48,6 +50,13 @@ impl Remote<'_> {
         let (time, all): (i64, Vec<Summary>) = self.call(Action::Scan(trees)).await?;
         let invalid = || fail(ErrorKind::Internal, "invalid response of a node");
         (all.len() == count).then_some((time, all)).ok_or_else(invalid)
+    }
+
+    /// Returns whether a path exists on the node.
+    pub(crate) async fn has(self, path: &Path) -> NodeApiResult<bool> {
+        let text = path.to_string_lossy();
+        let action = Action::InspectSource(vec![Item::new(&text, Kind::HostPath, &text)]);
+        Ok(self.call::<Vec<Found>>(action).await? != [Found::Missing])
     }
 
     /// Sends a watched request, and decodes the response.

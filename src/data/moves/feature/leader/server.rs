@@ -7,15 +7,16 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use stead_backup::images::Tag;
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::NodeId;
 use stead_sys::error::ErrorKind;
 use stead_sys::text::excerpt;
-use stead_view::server_move::{Inventory, ServerMove};
+use stead_view::server_move::{Inventory, ServerImage, ServerMove};
 
-use super::plan;
 use super::remote::Remote;
+use super::{layers, plan};
 use crate::feature::Moves;
 use crate::feature::journal::Journal;
 
@@ -80,6 +81,16 @@ impl Record {
         }
         let (source, target) = (NodeId::from(from.as_str()), NodeId::from(to.as_str()));
         let mut record = Self::between(store, &source, &target)?.unwrap_or_default();
+        // The move to this node has brought these paths, and has left the only copy of those.
+        for (name, earlier) in
+            store.list::<Self>(PREFIX)?.into_iter().filter(|it| it.1.target == source)
+        {
+            if record.seals.is_empty() {
+                record.added.extend(earlier.added);
+                let is_way_back = path(&target).ends_with(&name);
+                record.skipped.extend(earlier.skipped.into_iter().filter(|_| is_way_back));
+            }
+        }
         record.target = target;
         record.skipped.retain(|it| !added.contains(it));
         record.added.retain(|it| !skipped.contains(it));
@@ -102,6 +113,7 @@ pub(crate) async fn inventory(
     let mut record = Record::requested(store, request)?;
     let mut found = plan::inventory(cx, store, request, &record).await?;
     found.left.append(&mut record.left);
+    found.left.extend(record.skipped.iter().map(|it| it.display().to_string()));
     found.broken.append(&mut record.broken);
     let is_skipped = |path: &Path| record.skipped.iter().any(|it| path.starts_with(it));
     let seals: Vec<&Seal> = record.seals.iter().filter(|it| !is_skipped(&it.path)).collect();
@@ -110,6 +122,13 @@ pub(crate) async fn inventory(
         (seal.path.clone(), seal.cuts.iter().cloned().chain(within.map(Path::to_owned)).collect())
     };
     let source = Remote { cx, store, node: &request.from.as_str().into(), move_id: "" };
+    for path in &request.skipped {
+        if !source.has(path).await? {
+            found
+                .blockers
+                .insert(format!("{} does not exist, so -skip has no effect", path.display()));
+        }
+    }
     let (_, summaries) = source.scan(seals.iter().map(tree).collect()).await?;
     for (seal, summary) in seals.into_iter().zip(summaries) {
         let (time, path) = summary.changed;
@@ -142,4 +161,18 @@ pub(super) async fn seal(cx: &Moves, store: &Store, journal: &Journal) -> NodeAp
     record.seals.retain(|old| journal.seals.iter().all(|it| it.path != old.path));
     record.seals.extend(journal.seals.iter().cloned());
     store.put(&path(&journal.source), &record).await
+}
+
+/// `PUT moves/server/image`: copies a built or loaded image. Returns false for any other.
+pub(crate) async fn copy_image(
+    cx: &Moves,
+    store: &Store,
+    request: &ServerImage,
+) -> NodeApiResult<bool> {
+    let nodes = [&request.from, &request.to].map(|it| NodeId::from(it.as_str()));
+    let [source, target] = nodes.each_ref().map(|node| Remote { cx, store, node, move_id: "" });
+    let id = request.id.parse().map_err(|_| fail(ErrorKind::Invalid, "invalid image ID"))?;
+    let Some(record) = layers::describe(source, target, id).await? else { return Ok(false) };
+    let tag = Tag { reference: request.reference.clone(), platform: None };
+    Box::pin(layers::transfer(source, target, id, record, tag)).await.map(|_| true)
 }

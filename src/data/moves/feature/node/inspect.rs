@@ -17,7 +17,7 @@ use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_sys::error::{Error, ErrorKind};
 use stead_sys::tasks::blocking;
-use stead_sys::{clock, quota};
+use stead_sys::{clock, mount_table, quota};
 
 use super::scan;
 use crate::feature::Moves;
@@ -111,7 +111,7 @@ impl Inspector {
         if !item.has_fixed_path() {
             return Found::Missing;
         }
-        let found = self.path(item, &item.target_path).await;
+        let found = without_mounts(item, self.path(item, &item.target_path).await);
         if item.volume().is_some() {
             registered(&item.target_path, found, &self.own)
         } else {
@@ -195,6 +195,22 @@ async fn with_mounts(item: &Item, found: Found) -> Found {
             }
         }
         other => other,
+    }
+}
+
+/// Refuses a place with a mount that only the destination has, because a copy stays on one file system.
+fn without_mounts(item: &Item, found: Found) -> Found {
+    let Found::Data(Data { real, .. }) = &found else { return found };
+    let points = if item.is_whole { mount_table::points_under(real) } else { Ok(Vec::new()) };
+    let is_cut = |point: &PathBuf| item.cuts_below(real).any(|cut| point.starts_with(cut));
+    match points.map(|all| all.into_iter().rfind(|it| it != real && !is_cut(it))) {
+        Ok(None) => found,
+        Ok(Some(point)) => Found::Refused(format!(
+            "{} is a mount point only on this node; hint: copy it yourself, and leave it out with \
+             -skip",
+            point.display()
+        )),
+        Err(error) => Found::Refused(error.to_string()),
     }
 }
 

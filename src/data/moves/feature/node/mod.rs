@@ -124,10 +124,7 @@ impl Local<'_> {
                 json!(join_all(found).await)
             }
             Action::Scan(trees) => {
-                let time = stead_sys::clock::unix_nanos();
-                let scan =
-                    move || trees.iter().map(scan::summarize).collect::<io::Result<Vec<_>>>();
-                json!((time, blocking(scan).await.map_err(internal)?))
+                json!(blocking(move || scan::all(&trees)).await.map_err(internal)?)
             }
             Action::Image(query) => json!(stored_image(&self.cx.updates, query).await?),
             Action::Send(items) => json!(self.send(&items).await?),

@@ -48,7 +48,12 @@ fn walk(
     Ok(true)
 }
 
-pub(crate) fn summarize(tree: &Tree) -> io::Result<Summary> {
+/// Returns the time in Unix nanoseconds, and then a summary of each tree.
+pub(crate) fn all(trees: &[Tree]) -> io::Result<(i64, Vec<Summary>)> {
+    Ok((stead_sys::clock::unix_nanos(), trees.iter().map(summarize).collect::<io::Result<_>>()?))
+}
+
+fn summarize(tree: &Tree) -> io::Result<Summary> {
     let mut all = Summary::default();
     walk(tree, |offset, path, meta| {
         let changed = meta.ctime().saturating_mul(1_000_000_000).saturating_add(meta.ctime_nsec());

@@ -192,7 +192,9 @@ fn is_of_absence(state: &State, copy: &Standby) -> bool {
         let mut all = state.nodes().filter(|it| it.name == *name).peekable();
         all.peek().is_some() && all.all(|it| !duty::is_up(state, &it.id))
     };
-    copy.status != Standby::KEPT && (is_absent(&copy.source) || is_absent(&copy.node))
+    let lacks_standby = copy.age_millis.is_none() && state.nodes().any(|it| is_absent(&it.name));
+    copy.status != Standby::KEPT
+        && (is_absent(&copy.source) || is_absent(&copy.node) || lacks_standby)
 }
 
 /// Returns a notice, with its ID, for each edit on the standby that does not reach the jobs.

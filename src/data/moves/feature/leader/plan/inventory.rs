@@ -15,7 +15,7 @@ use super::source::{self, Surveyed};
 use crate::feature::Moves;
 use crate::feature::leader::jobs;
 use crate::feature::leader::remote::Remote;
-use crate::feature::leader::selection::User;
+use crate::feature::leader::selection::{Survey, User};
 use crate::feature::leader::server::Record;
 use crate::feature::protocol::Found;
 
@@ -48,7 +48,10 @@ async fn survey(
         found.addresses.extend(own.map(|it| (id.to_string(), it)));
         let would_start = !job.stop && (job.is_parent() || job.status != JobStatus::Dead);
         if stead_inventory::of_job(job).any(|it| it.kind == StoreKind::Unknown) {
-            found.left.insert(format!("the files of the raw_exec job {id} outside its volumes"));
+            let named = if record.added.is_empty() { "" } else { " and the paths of -path" };
+            found
+                .left
+                .insert(format!("the files of the raw_exec job {id} outside its volumes{named}"));
             found.unconfined.extend(would_start.then(|| id.to_string()));
         }
     }
@@ -89,6 +92,7 @@ pub(crate) async fn inventory(
         };
         found.blockers.insert(format!("{} cannot be copied: {reason}", path.display()));
     }
+    check_choices(&survey, &states, record, &mut found);
     let (mut trees, mut measured) = (Vec::new(), Vec::new());
     for index in survey.roots() {
         let item = survey.item(index);
@@ -117,4 +121,31 @@ pub(crate) async fn inventory(
     let (_, summaries) = Remote { cx, store, node: &node.id, move_id: "" }.scan(trees).await?;
     measured.into_iter().zip(summaries).for_each(|(at, it)| found.stores[at].bytes = it.bytes);
     Ok(found)
+}
+
+/// Adds the consequences of the paths that the owner has named.
+fn check_choices(survey: &Survey, states: &[Found], record: &Record, found: &mut Inventory) {
+    let is_skipped = |path: &Path| record.skipped.iter().any(|it| path.starts_with(it));
+    for (user, index) in
+        survey.users().iter().flat_map(|it| it.mounted.iter().map(move |at| (it, *at)))
+    {
+        let (item, job) = (survey.item(index), &user.instance.job.id);
+        if !matches!(states[index], Found::Data(_)) {
+            continue;
+        }
+        let writes = user.uses.iter().any(|it| it.item == index && it.writes);
+        if item.volume().is_some() && record.skipped.contains(&item.path) {
+            let hint = "hint: empty it, or remove it from the app";
+            found.blockers.insert(format!("the volume {} cannot be left out; {hint}", item.name));
+        } else if user.is_system && record.added.contains(&item.path) {
+            let hint = "hint: stop that job for the move";
+            found.blockers.insert(format!("the system job {job} uses {}; {hint}", item.name));
+        } else if user.is_system {
+            found
+                .of_system_jobs
+                .extend((writes && !is_skipped(&item.path)).then(|| item.path.clone()));
+        } else if is_skipped(&item.path) && survey.real(index).is_none() {
+            found.needed.insert(item.path.clone());
+        }
+    }
 }

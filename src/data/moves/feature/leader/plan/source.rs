@@ -1,12 +1,13 @@
 //! Finds the source node of a request, and the data and instances that move from it.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use stead_backup::feature::node::{app_directories, inventory};
+use stead_backup::feature::node::{AppDirectory, app_directories, inventory};
 use stead_feature::{Store, fail};
 use stead_http::node_api::NodeApiResult;
+use stead_inventory::system::{holds_data, is_host_file, is_system};
 use stead_model::host_volume::HostVolume;
 use stead_model::{JobKey, JobStatus, Node, NodeId, project};
 use stead_state::State;
@@ -272,7 +273,26 @@ fn arrived(state: &State, request: &MoveRequest, located: &[Located]) -> Vec<Pat
     let all = users_on(state, &node, located, &mut items);
     let uses = all.iter().filter(|it| !it.is_system).flat_map(|it| &it.uses);
     let paths = uses.filter(|it| it.writes).map(|it| items[it.item].path.clone());
-    paths.filter(|it| stead_inventory::system::holds_data(it, true)).collect()
+    paths.filter(|it| holds_data(it, true)).collect()
+}
+
+/// Returns the directories of all projects, and the other paths in the files of those that are not on
+/// another node, such as a build context.
+fn app_paths(store: &Store, located: &[Located], node: &Node) -> NodeApiResult<Vec<AppDirectory>> {
+    let mut all = Vec::new();
+    for AppDirectory { job, path } in app_directories(store)? {
+        let key = JobKey::new(&job.namespace, job.id.as_str());
+        let mut own = located.iter().filter(|it| it.instance.job == key).flat_map(|it| &it.nodes);
+        let mut paths = Vec::new();
+        if own.all(|it| *it == node.id) {
+            paths = stead_project::Record::read(store, &key)?.host_paths()?;
+        }
+        let is_plain = |it: &Path| it.components().all(|it| it != Component::ParentDir);
+        paths.retain(|it| is_plain(it) && !is_system(it) && !is_host_file(it));
+        let paths = [path].into_iter().chain(paths.iter().map(|it| it.components().collect()));
+        all.extend(paths.map(|path| AppDirectory { job: job.clone(), path }));
+    }
+    Ok(all)
 }
 
 async fn survey(
@@ -297,7 +317,7 @@ async fn survey(
     users::add_inventory(&inventory, &mut all, &mut items);
     let mut whole = record.map(|record| Whole::new(record, arrived(&state, request, &located)));
     if let Some(whole) = &mut whole {
-        whole.extend(&node, &inventory, &app_directories(store)?, &mut all, &mut items);
+        whole.extend(&node, &inventory, &app_paths(store, &located, &node)?, &mut all, &mut items);
     }
     let is_path = whole.is_some() && request.volume.starts_with('/');
     let named =

@@ -271,9 +271,15 @@ fn journal(
         planned_index: state.index(),
     };
     journal.view.jobs = journal.jobs().iter().map(|key| key.id.to_string()).collect();
-    if selected.purpose == Purpose::Standby {
-        return Ok(journal);
+    if selected.purpose == Purpose::Move {
+        describe_jobs(state, selected, node, &mut journal);
     }
+    Ok(journal)
+}
+
+/// Adds the groups that are broken, and the warnings about the jobs.
+fn describe_jobs(state: &State, selected: &Selected, node: &Node, journal: &mut Journal) {
+    let source = &selected.node;
     for key in journal.jobs() {
         let broken = state.job(&key).map(|job| jobs::broken_groups(state, job)).unwrap_or_default();
         journal.broken.extend(broken.into_iter().map(|group| (key.clone(), group)));
@@ -293,12 +299,11 @@ fn journal(
         journal.view.warnings.extend(users::unknown_files(state, &journal.instances));
     }
     if source.scheduling_eligibility != Eligibility::Eligible
-        && !jobs::on_source(state, &journal).is_empty()
+        && !jobs::on_source(state, journal).is_empty()
     {
         let text = "is ineligible, so its jobs cannot start there again if the move fails";
         journal.view.warnings.push(format!("node {} {text}", source.name));
     }
-    Ok(journal)
 }
 
 /// Returns the changes that the move would make to the state.

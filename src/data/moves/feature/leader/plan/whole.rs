@@ -90,7 +90,7 @@ impl<'a> Whole<'a> {
             }
         }
         for AppDirectory { job, path } in directories {
-            if is_broad(path) {
+            if is_broad(path) && items.iter().all(|it| it.path != *path) {
                 let (path, job) = (path.display(), &job.id);
                 self.left.insert(format!("the files in {path} that {job} does not use"));
                 continue;
@@ -155,7 +155,8 @@ impl<'a> Whole<'a> {
         for index in used(users, true, |_| true) {
             let Item { name, path, is_whole, .. } = &items[index];
             if let Some(real) = real[index].as_ref().filter(|_| !is_whole && !is_host_file(path)) {
-                self.left.insert(format!("{name}, which only a system job uses"));
+                self.left
+                    .insert(format!("{name}, unless you first stop the system job that uses it"));
                 kept.extend(written.contains(&index).then(|| real.clone()));
             }
         }
