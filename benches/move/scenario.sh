@@ -2,6 +2,8 @@
 . "$REPO/tests/remote/lab.sh"
 for number in 1 2 3; do server "host$number" "$number"; done
 cp laptop/home/.ssh/* host2/home/.ssh
+# rsync needs a shell that prints nothing.
+rm host3/home/.bashrc
 
 timed() {
   sync
