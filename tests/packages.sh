@@ -14,7 +14,7 @@ for what in "$@"; do
       default-jdk-headless qemu-system-x86 binutils-x86-64-linux-gnu apt-utils gpg gpg-agent gpgv sqv wget libssl-dev libzstd-dev zlib1g-dev pngquant
       knot knot-dnsutils s6 nghttp2-client python3-docker python3-grpcio python3-websockets chromium-headless-shell python3-psycopg2 python3-redis fonts-inter fonts-jetbrains-mono) ;;
     # Debian's package conflicts with Docker's own.
-    docker) wanted+=(dnsmasq-base); command -v dockerd >/dev/null || wanted+=(docker.io) ;;
+    docker) wanted+=(dnsmasq-base dbus systemd); command -v dockerd >/dev/null || wanted+=(docker.io) ;;
     lint) wanted+=(g++ git python3-venv shellcheck) ;;
     arm64) wanted+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross libseccomp-dev:arm64 libgcc-s1:arm64 qemu-user) ;;
     static) wanted+=(libssl-dev libzstd-dev zlib1g-dev) ;;

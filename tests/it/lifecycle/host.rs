@@ -3,13 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
+use nix::sys::signal::{Signal, kill};
 use nix::sys::statvfs::statvfs;
+use nix::unistd::Pid;
 use stead_testkit::lab::{Namespace, Switch, eventually, succeed};
 
 use super::records::entries;
@@ -176,6 +178,15 @@ impl Host {
         assert_eq!(line, "ready\n");
     }
 
+    /// Replaces PID 1 with `command`.
+    pub(super) fn exec_init(&mut self, command: &str) {
+        writeln!(self.boot.as_mut().unwrap().stdin.as_mut().unwrap(), "{command}").unwrap();
+    }
+
+    pub(super) fn is_on(&self) -> bool {
+        self.boot.as_ref().and_then(first_child).is_some()
+    }
+
     pub(super) fn mount_all(&self) {
         for &disk in self.disks {
             self.mount(disk);
@@ -185,13 +196,14 @@ impl Host {
     /// Kills every process, and removes the cgroups, as a power cut does.
     fn power_off(&mut self) {
         let Some(mut boot) = self.boot.take() else { return };
-        drop(boot.stdin.take());
+        if let Some(init) = first_child(&boot) {
+            // It may have exited meanwhile.
+            let _ = kill(init, Signal::SIGKILL);
+        }
         let root = Path::new("/sys/fs/cgroup");
         eventually("the host is off", || {
             // With cgroup v1, a frozen process cannot be killed.
-            for cgroup in entries(&root.join("freezer").join(&self.cgroup)) {
-                drop(fs::write(cgroup.join("freezer.state"), "THAWED"));
-            }
+            thaw(&root.join("freezer").join(&self.cgroup));
             boot.try_wait().unwrap()
         });
         for hierarchy in entries(root).chain([root.to_owned()]) {
@@ -310,6 +322,16 @@ impl Drop for Host {
     fn drop(&mut self) {
         self.power_off();
     }
+}
+
+fn first_child(parent: &Child) -> Option<Pid> {
+    let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", parent.id())).ok()?;
+    children.split_whitespace().next()?.parse().ok().map(Pid::from_raw)
+}
+
+fn thaw(cgroup: &Path) {
+    drop(fs::write(cgroup.join("freezer.state"), "THAWED"));
+    entries(cgroup).filter(|it| it.is_dir()).for_each(|it| thaw(&it));
 }
 
 fn remove_cgroup(dir: &Path) {

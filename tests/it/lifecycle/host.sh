@@ -2,7 +2,7 @@
 # PID 1 of one boot of a host of the lifecycle test: host.sh NAME ROOT_DIR BINARY
 #
 # It mounts the directories that survive a reboot, prints "ready", and exits when its standard input closes. The kernel
-# then kills every process of the host.
+# then kills every process of the host. A line on that input is a command that becomes PID 1.
 set -euo pipefail
 name=$1 root=$2
 [ $$ = 1 ] || { echo "host.sh must be PID 1 of its own namespaces" >&2; exit 1; }
@@ -45,4 +45,4 @@ esac
 EOF
 chmod +x /run/bin/systemctl
 echo ready
-read -r _ || true
+if read -r -a init; then exec "${init[@]}"; fi

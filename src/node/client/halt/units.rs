@@ -6,7 +6,7 @@
 //! stead-shutdown.service             `stead __halt` stops those that still run
 //! stead-{tasks,helpers}.scope        shims, proxies and the interim DNS server; also the network
 //! stead-shutdown-disks-<n>.service   only carries the order
-//! every mounted disk
+//! every mounted disk, and each tunnel of `wg-quick`
 //! ```
 //!
 //! The dependencies of a running unit cannot change, so a new disk replaces the unit of the disks.
@@ -37,12 +37,15 @@ use crate::ClientConfig;
 
 /// Units that tasks may need while they stop.
 const NETWORK_UNITS: &str =
-    "network.target network-online.target nss-lookup.target tailscaled.service cni-dhcp.service";
+    "network.target network-online.target nss-lookup.target tailscaled.service \
+     netbird.service zerotier-one.service cni-dhcp.service";
+const WIREGUARD_DIR: &str = "/etc/wireguard";
 /// Types of file systems that store nothing on a disk of their own.
 const VIRTUAL_KINDS: [&str; 6] = ["devtmpfs", "nsfs", "overlay", "proc", "squashfs", "tmpfs"];
 const VIRTUAL_TREES: [&str; 4] = ["/dev", "/proc", "/sys", "/run/credentials"];
 const MAX_DISKS: usize = 2048;
 const MAX_UNIT_NAME_BYTES: usize = 255;
+const MAX_LINK_NAME_BYTES: usize = 15;
 /// The default timeout of a D-Bus call.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(25);
 /// Minimum time between two reads of the mount table, which each start of a task changes.
@@ -97,8 +100,12 @@ impl Units {
             // The file is always readable, and each change of the table triggers a new edge.
             changes.readable().await?.clear_ready();
             let alloc_dir = self.alloc_dir.clone();
-            let mounts =
-                blocking(move || Ok(mount_units(&FileSystems::read()?, &alloc_dir))).await?;
+            let mounts = blocking(move || {
+                let mut units = mount_units(&FileSystems::read()?, &alloc_dir);
+                units.extend(tunnel_units(Path::new(WIREGUARD_DIR)));
+                Ok(units)
+            })
+            .await?;
             if !mounts.is_subset(&ordered) {
                 if let Some(old) = current.replace(self.start_disks_unit(&mounts).await?) {
                     systemctl(&["stop", &old]).await?;
@@ -216,6 +223,19 @@ fn mount_units(table: &FileSystems, alloc_dir: &Path) -> BTreeSet<String> {
     // Some versions of `systemd-run` remove one level of backslashes. An unknown unit is harmless.
     let spellings = names.flat_map(|name| [name.replace('\\', r"\\"), name]);
     spellings.filter(|name| name.len() <= MAX_UNIT_NAME_BYTES).collect()
+}
+
+/// Returns the unit of each configuration in `dir`. These units start after the network's targets,
+/// so they would stop alongside the agent, which needs its tunnel for a handover.
+fn tunnel_units(dir: &Path) -> impl Iterator<Item = String> {
+    let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    files.take(MAX_DISKS).filter_map(|file| {
+        let name = file.file_name();
+        let link = name.to_str()?.strip_suffix(".conf")?;
+        let is_valid = (1..=MAX_LINK_NAME_BYTES).contains(&link.len())
+            && link.bytes().all(|it| it.is_ascii_alphanumeric() || b"_.-".contains(&it));
+        is_valid.then(|| format!("wg-quick@{link}.service"))
+    })
 }
 
 /// Escapes a mount point as `systemd-escape --path --suffix=mount` does.

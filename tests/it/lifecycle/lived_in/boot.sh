@@ -1,5 +1,5 @@
 # shellcheck shell=sh disable=SC2154
-# Completes a boot of ../host.sh with what `stead setup` and `server move` need: a service manager, homes and sshd.
+# Completes a boot of ../host.sh with what `stead setup` and `server move` need: homes and sshd.
 # $root is the host's root disk, and $lab the directory that all hosts see.
 for dir in /home /opt /root /usr/local /var/tmp; do
   mkdir -p "$root$dir"
@@ -7,11 +7,9 @@ for dir in /home /opt /root /usr/local /var/tmp; do
 done
 mkdir -p /run/systemd/system /run/lab/host /run/sshd /usr/local/bin /root/.ssh
 ln -s /run/agent.log /run/lab/host/agent.log
-install "$lab/systemctl" /usr/local/bin
 cp -a "$lab"/etc/* /etc
 [ -e /etc/machine-id ] || tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id
 echo 'root:*:20000::::::' >/etc/shadow
 echo "* $(cat "$lab/ssh-key.pub")" >/root/.ssh/known_hosts
 echo "IdentityFile $lab/ssh-key" >/root/.ssh/config
 /usr/sbin/sshd -f /dev/null -h "$lab/ssh-key" -o "AuthorizedKeysFile $lab/ssh-key.pub" -o 'StrictModes no'
-if systemctl is-enabled stead; then systemctl start stead; fi

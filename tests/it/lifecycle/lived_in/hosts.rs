@@ -10,6 +10,8 @@ use std::sync::{PoisonError, RwLock};
 
 use stead_testkit::lab::{Namespace, succeed};
 
+use super::DIR;
+use super::audit::{START_TIMEOUT, within};
 use crate::lifecycle::host::{Disk, Host};
 
 /// The prefix of the public IPv4 network.
@@ -51,6 +53,14 @@ impl Network {
     }
 }
 
+/// The service manager of the hosts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Init {
+    /// `tests/it/docs/systemctl.py`.
+    StandIn,
+    Systemd,
+}
+
 pub(super) struct Output {
     pub(super) code: i32,
     /// Both streams.
@@ -69,13 +79,14 @@ pub(super) struct Hosts {
     /// All hosts see this directory at the same path.
     pub(super) lab: PathBuf,
     registry: String,
+    init: Init,
     all: RwLock<BTreeMap<Number, Host>>,
     /// The hosts that visitors know. The owner works on the first.
     pub(super) members: RwLock<Vec<Number>>,
 }
 
 impl Hosts {
-    pub(super) fn new(lab: &Path, binary: &Path, registry: &str) -> Self {
+    pub(super) fn new(lab: &Path, binary: &Path, registry: &str, init: Init) -> Self {
         let switch = Namespace::current();
         switch.sh("ip link add tailnet type bridge");
         switch.sh(&Network::Public.configure("wire", 1));
@@ -87,7 +98,7 @@ impl Hosts {
         succeed(Command::new("sh").args(["-ec", script]).arg(binary).current_dir(lab));
         fs::write(lab.join("systemctl"), include_str!("../../docs/systemctl.py")).unwrap();
         let (all, members) = Default::default();
-        Self { lab: lab.into(), registry: registry.into(), all, members }
+        Self { lab: lab.into(), registry: registry.into(), init, all, members }
     }
 
     pub(super) fn members(&self) -> Vec<Number> {
@@ -137,6 +148,32 @@ impl Hosts {
         });
         let root = self.on_disk(number, "/");
         self.must(number, &format!("root={}\n{}", root.display(), include_str!("boot.sh")));
+        let start = match self.init {
+            Init::StandIn => {
+                "install $lab/systemctl /usr/local/bin
+                 if systemctl is-enabled stead; then systemctl start stead; fi"
+            }
+            Init::Systemd => {
+                self.with(number, |it| it.exec_init(&format!("bash {DIR}/systemd.sh {}", it.cgroup)));
+                "timeout 120 sh -c 'until systemctl is-active -q multi-user.target; do sleep 0.2; done'"
+            }
+        };
+        self.must(number, start);
+    }
+
+    /// Shuts a host down cleanly.
+    pub(super) fn shut_down(&self, number: Number) {
+        if self.init == Init::Systemd {
+            // The end of the host may kill the command.
+            self.run(number, "systemctl exit");
+            let is_off = || if self.with(number, |it| it.is_on()) { Err("the host is on") } else { Ok(()) };
+            within(START_TIMEOUT, is_off).unwrap();
+            let agent = fs::read_to_string(self.on_disk(number, "/etc/wireguard/agent-at-stop"));
+            assert_eq!(agent.unwrap(), "inactive\n", "the tunnel stops before the agent");
+        } else {
+            self.must(number, "touch /run/stopping; systemctl stop stead");
+        }
+        self.cut_power(number);
     }
 
     pub(super) fn cut_power(&self, number: Number) {

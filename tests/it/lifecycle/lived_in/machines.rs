@@ -38,8 +38,7 @@ pub(super) fn restart_agent(server: &Server, apps: Apps<'_>) {
 pub(super) fn reboot(server: &Server, apps: Apps<'_>) {
     for host in server.hosts.members() {
         server.stage(Stage::Act, apps, || {
-            server.hosts.must(host, "touch /run/stopping; systemctl stop stead");
-            server.hosts.cut_power(host);
+            server.hosts.shut_down(host);
             server.hosts.power_on(host);
             may_restart_all(server);
         });

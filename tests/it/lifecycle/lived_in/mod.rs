@@ -32,6 +32,7 @@ use std::path::Path;
 
 use description::{App, DESCRIPTION, app};
 use findings::{Findings, Kind, Place, Stage};
+use hosts::Init;
 use operations::Operation;
 use serde::de::DeserializeOwned;
 use server::{Apps, Server, in_parallel, lock};
@@ -93,7 +94,7 @@ fn assert_operation(operation: &Operation) {
     servers.retain(|it| it.iter().any(is_target));
     let results = in_parallel(servers, |installed| {
         let targets: Vec<_> = installed.iter().copied().filter(is_target).collect();
-        Server::with(&binary(), &installed, |server| {
+        Server::with(&binary(), Init::StandIn, &installed, |server| {
             perform(server, operation, &targets);
             operations::follow_up(server, &targets);
             audit::alerts(server);
@@ -114,7 +115,7 @@ fn assert_operation(operation: &Operation) {
 /// Takes one small server through a rollback, a commit, a restore, a move and a failover.
 fn short_form(binary: &Path) -> Option<Findings> {
     let all = ["admin", "blog", "books", "notes", "player", "site"].map(app);
-    Server::with(binary, &all, |server| {
+    Server::with(binary, Init::StandIn, &all, |server| {
         let step = |operation, name| perform(server, Operation::named(operation), &[app(name)]);
         step("failing_update", "blog");
         // The restore goes back behind a commit and a pull.
@@ -133,8 +134,11 @@ fn short_form_passes_the_audit() {
 
 #[test]
 fn a_moved_server_grows_to_three_and_passes_after_each_reboot() {
+    if !["systemd-run", "dbus-daemon", "wg-quick"].into_iter().all(stead_testkit::require_program) {
+        return;
+    }
     let all: Vec<_> = DESCRIPTION.apps.values().collect();
-    assert_findings(Server::with(&binary(), &all, |server| {
+    assert_findings(Server::with(&binary(), Init::Systemd, &all, |server| {
         for operation in ["move_server", "grow", "reboot"] {
             perform(server, Operation::named(operation), &all);
         }

@@ -85,7 +85,7 @@ fn run(server: &Server, steps: &[Step]) {
 fn seeds_pass_the_audit() {
     for seed in numbers("SEEDS").unwrap_or_else(|| vec![1, 2]) {
         let (apps, steps) = generate(seed as u64, setting("STEPS").unwrap_or(8), &KNOWN);
-        assert_findings(Server::with(&binary(), &apps, |server| {
+        assert_findings(Server::with(&binary(), super::Init::StandIn, &apps, |server| {
             lock(&server.place).operation = format!("seed_{seed}");
             run(server, &steps);
         }));

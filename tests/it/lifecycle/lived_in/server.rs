@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use super::description::{App, State, Store};
 use super::files::Files;
 use super::findings::{Findings, Kind, Place, SERVER, Stage};
-use super::hosts::{Hosts, INTERNET, Output};
+use super::hosts::{Hosts, INTERNET, Init, Output};
 use super::images::{self, Images};
 use super::rows::{Presence, Rows, Span};
 use super::visit::{Page, Visit};
@@ -108,12 +108,13 @@ impl Server {
     /// Installs `apps` and runs `test` while their clients write. Returns `None` after a skip.
     pub(super) fn with(
         binary: &Path,
+        init: Init,
         apps: Apps<'_>,
         test: impl FnOnce(&Self) + Send,
     ) -> Option<Findings> {
         let layers = install::is_supported(apps).then(|| images::layers(apps))??;
         Some(with_switch(INTERNET, |lab, _| {
-            let server = Self::new(lab, binary, apps, Images::start(lab, &layers));
+            let server = Self::new(lab, binary, init, apps, Images::start(lab, &layers));
             let (_daemon, is_over) = (Daemon::serve(lab), AtomicBool::new(false));
             let result = thread::scope(|scope| {
                 for app in apps.iter().filter(|it| !it.stores.is_empty()) {
@@ -132,7 +133,7 @@ impl Server {
         }))
     }
 
-    fn new(lab: &Path, binary: &Path, apps: Apps<'_>, images: Images) -> Self {
+    fn new(lab: &Path, binary: &Path, init: Init, apps: Apps<'_>, images: Images) -> Self {
         let listen = |address: &str| Receiver::on(TcpListener::bind(address).unwrap());
         let absent = || Mutex::new(Expected { state: State::Down, ..Expected::default() });
         let rows = |app: &App| Mutex::new(app.stores.iter().map(|_| Rows::default()).collect());
@@ -140,7 +141,7 @@ impl Server {
         apps.sort_by_key(|it| (it.needs.len(), &it.name));
         let names = apps.iter().map(|it| it.name.as_str()).chain([SERVER]);
         Self {
-            hosts: Hosts::new(lab, binary, &images.registry.host),
+            hosts: Hosts::new(lab, binary, &images.registry.host, init),
             images,
             alerts: listen(&format!("{INTERNET}.1:8000")),
             audited_alerts: Mutex::default(),
