@@ -9,6 +9,8 @@ upgraded() { sed -n 's/^==> Upgrading .*(\(.*\))$/\1/p' output | xargs; }
 
 cat >server1/etc/stead/own.hcl <<'END'
 server { job_max_count = 7 }
+# The other hosts follow this, so they get no copy.
+ingress { trusted_proxies = ["10.0.0.100"] }
 plugin "docker" {
   config { allow_privileged = true }
 }

@@ -108,7 +108,7 @@ pub struct AccessReport {
     pub report: IngressReport,
     /// Empty from an agent of 0.4.0 or earlier.
     pub access: Vec<Address>,
-    /// The server whose `ingress` settings the other hosts get. Empty if it has none.
+    /// The server whose `ingress` settings the other hosts get. Empty until it has stored them.
     pub settings_source: String,
 }
 

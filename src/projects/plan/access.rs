@@ -242,9 +242,14 @@ pub fn has_new_checks(old: &Job, new: &Job) -> bool {
         tags.filter(|it| rule(it).0.to_ascii_lowercase().ends_with("auth.users")).collect()
     };
     let ([then, now], mut groups) = ([old, new].map(passwords), old.task_groups.iter());
+    // Such a port has only passed to another service.
+    let is_kept = |port: &Port| {
+        let mut all = new.task_groups.iter().flat_map(ports::of);
+        port.value > 0 && all.any(|it| it.value == port.value && ports::reach(it) >= ports::reach(port))
+    };
     let has_wider_port = |group: &TaskGroup| {
         let today = ports::group_in(new, old, group);
-        today.is_some() && ports::of(group).any(|it| ports::is_wider(today, it))
+        today.is_some() && ports::of(group).any(|it| ports::is_wider(today, it) && !is_kept(it))
     };
     openings(new, old).iter().any(|it| it.lost.is_some())
         || !now.is_empty() && !then.is_subset(&now)

@@ -7,7 +7,7 @@ use stead_compose::record::{Definition, MAIN_FILE};
 use stead_compose::stored;
 use stead_model::{Job, image_volume, job_meta};
 
-use crate::access::{keep, keep_definition, narrowed};
+use crate::access::{has_new_checks, keep, keep_definition, narrowed};
 use crate::clients::{Entrance, entrances};
 use crate::compare::{Facts, is_downgrade, risks};
 use crate::risk::Kind;
@@ -246,4 +246,12 @@ fn clients_reach_a_service_through_a_domain_a_port_a_tunnel_or_a_shared_network(
     assert!(entrances(&own, [&own, &neighbour].into_iter()).is_empty());
     neighbour.task_groups[0].meta.insert(job_meta::NETWORKS_META.into(), "app_default".into());
     assert_eq!(entrances(&own, [&own, &neighbour].into_iter())["db"], Entrance::Direct);
+}
+
+#[test]
+fn a_port_that_passes_to_a_proxy_is_no_new_restriction() {
+    let (old, mut new) = (job("web", "ports: ['80:80']", &[]), job("web", "", &[]));
+    assert!(has_new_checks(&old, &new));
+    new.task_groups.extend(job("proxy", "ports: ['80:80']", &[]).group("proxy").cloned());
+    assert!(!has_new_checks(&old, &new));
 }

@@ -4,7 +4,7 @@
 use serde_json::json;
 use stead_compose::access::{Access, Login};
 use stead_compose::catalog::{GIT_LOGINS_VALUE, LOGIN_VALUE};
-use stead_compose::record::{Definition, Edit};
+use stead_compose::record::{Definition, Edit, Source};
 use stead_compose::{Project, stored};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
@@ -103,7 +103,10 @@ pub(crate) fn settle(
         }
         Some(then) => then.follow(project, &definition.domains),
         None => {
-            let today = record.access()?;
+            let mut today = record.access()?;
+            if matches!(edit.source, Some(Source::Git { .. } | Source::Directory { .. })) {
+                today.resubmit(project);
+            }
             if edit.domains.is_none() {
                 today.follow_renames(project, definition);
             }

@@ -123,10 +123,11 @@ impl Session {
                 .warnings
                 .push(plain(&format!("failed to store the project's files: {error}"))),
         }
-        let today = record.access()?;
+        let mut today = record.access()?;
         if let Some(definition) = &draft.version.definition
             && let Ok(loaded) = cpu_bound(|| stored::load(&self.key.id, definition))
         {
+            today.resubmit(&loaded.project);
             draft.version.access = Some(today.follow(&loaded.project, &definition.domains));
         }
         if !derived.follows_access && draft.version.access.as_ref().unwrap_or(&today).differs() {

@@ -44,7 +44,8 @@ fn words(path: &[String]) -> Vec<&str> {
     path.iter().map(String::as_str).collect()
 }
 
-fn is_shared(path: &[String]) -> bool {
+/// Whether the cluster has the setting at this path below `ingress`.
+pub fn is_shared(path: &[String]) -> bool {
     match words(path)[..] {
         ["entry_point", _, key] => OF_ENTRY_POINT.contains(&key),
         [key, ..] => OF_BLOCK.contains(&key),

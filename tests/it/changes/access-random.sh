@@ -69,7 +69,7 @@ for ((step = 1; step <= $2; step++)); do
     echo "$visitor has gained access to $host" >&2
     [[ $drawn == edit_* ]]
     # The owner who sets a password knows whom it admits.
-    [ "$drawn $visitor" = "edit_password $word" ] || grep -qE "risk: |access +https://$host" "$WORK/said"
+    [ "$drawn $visitor" = "edit_password $word" ] || grep -qE "risk: .*$host|access +https://$host" "$WORK/said"
   done < <(comm -13 <(echo "$before") <(echo "$after") | sed "/^$/d")
   before=$after
 done

@@ -38,6 +38,11 @@ fn an_undo_closes_a_public_port_and_a_domain_follows_a_rename_in_a_directory() {
 }
 
 #[test]
+fn a_reverted_file_closes_the_route_that_an_undo_has_kept() {
+    run("access", "reverted");
+}
+
+#[test]
 fn only_a_restore_reads_the_record_of_a_deleted_app() {
     run("access", "deleted");
 }

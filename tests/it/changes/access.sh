@@ -14,6 +14,8 @@ vpn() {
   exits 0 'https://demo.internal.*login' compose up -domain vpn=demo.internal
   gets 401 neighbour demo.internal
   shows 'https://demo.internal \(login\)'
+  edit '.services.web["x-stead-login"] = "yes"'
+  exits 0 'admits only Admins and people with a policy named `yes`' compose up -dry-run
   edit 'del(.services.web["x-stead-login"])'
   exits 0 'risk: .*login' compose up -dry-run
 
@@ -130,6 +132,21 @@ directory() {
   gets 401 stranger demo.internal
   stead undo -yes demo
   gets 401 stranger demo.internal
+}
+
+reverted() {
+  site web
+  password p.internal one
+  compose up
+  cp compose.yaml "$WORK/first"
+  edit '.services.web |= (.environment.A = "1" | .labels += {"traefik.http.routers.api.rule": "Host(`api.internal`)", "traefik.http.routers.api.tls": "true"})'
+  compose up -yes
+  exits 0 'keeps the route `traefik.http.routers.api.rule`' stead undo -yes demo
+  gets 200 stranger api.internal
+  cp "$WORK/first" compose.yaml
+  compose up
+  gets '000|404' stranger api.internal
+  gets 200 one p.internal
 }
 
 deleted() {

@@ -94,6 +94,11 @@ fn a_failed_up_after_a_down_starts_the_previous_version_with_its_values() {
 }
 
 #[test]
+fn the_form_for_a_domain_preselects_the_service_that_has_one() {
+    run("second-domain", "");
+}
+
+#[test]
 fn plans_and_results_name_each_store() {
     run("stores", "");
 }

@@ -94,6 +94,14 @@ impl Lab {
         }
     }
 
+    fn lead_from_second(&self) {
+        let address = "10.0.0.3:4647";
+        eventually("the second server leads", || {
+            self.hosts[0].agent.as_root(&["operator", "raft", "transfer-leadership", "-peer-address", address]);
+            (self.hosts[1].agent.try_api_as_root("/v1/status/leader")? == address).then_some(())
+        });
+    }
+
     fn await_audience(&self, audience: &str) {
         eventually(&format!("the app is shown as {audience}"), || {
             let status = self.hosts[0].agent.try_api_as_root("/v1/ingress/status")?;
@@ -123,16 +131,7 @@ fn nodes_inherit_the_settings_unless_their_files_differ() {
     // The next leader has no settings in its files.
     lab.add(STEAD.as_ref(), "");
     lab.hosts[0].cli(&["operator", "grow"]);
-    let handed = lab.hosts[0].cli(&[
-        "operator",
-        "raft",
-        "transfer-leadership",
-        "-peer-address",
-        "10.0.0.3:4647",
-    ]);
-    eventually(&format!("the second server leads after {handed}"), || {
-        (lab.hosts[1].agent.try_api_as_root("/v1/status/leader")? == "10.0.0.3:4647").then_some(())
-    });
+    lab.lead_from_second();
     lab.hosts[2].restart();
     lab.hosts[2].agent.wait_for_log(&["stead is running"]);
     lab.await_audience("private");
@@ -147,16 +146,20 @@ fn hosts_of_0_4_0_with_different_settings_serve_the_same_after_the_upgrade() {
     lab.add(&before, &format!("trusted_proxies = [\"203.0.113.1\"]\n{PRIVATE}{UI_HOST}"));
     lab.add(&before, "");
     lab.add(&before, PRIVATE);
+    lab.add(&before, "");
+    lab.hosts[0].cli(&["operator", "grow"]);
     lab.run_app();
     let check = |lab: &Lab| {
         lab.expect(APP, &["lan proxy", "lan proxy stranger", "lan"]);
         lab.expect(UI, &["lan proxy", "", ""]);
     };
     check(&lab);
-    for index in 0..3 {
+    // The first upgraded leader is not the first server.
+    for index in [1, 3, 0, 2] {
         lab.hosts[index].agent.program = STEAD.into();
         lab.hosts[index].restart();
         lab.hosts[index].agent.wait_for_log(&["stead is running"]);
+        lab.lead_from_second();
         check(&lab);
     }
     eventually("the cluster has the first server's settings", || {

@@ -235,7 +235,10 @@ async fn check_request<T: Sync>(
             }
             Some(_) => "",
         };
-        deny(method, path, &Denied(format!("{reason}{hint}")))
+        let denied = Denied(format!("{reason}{hint}"));
+        // Nomad accepts this request, and its CLI shows only the body.
+        let is_bootstrap = token.is_none() && path == permissions::BOOTSTRAP;
+        if is_bootstrap { HttpError::reserved(denied) } else { deny(method, path, &denied) }
     })?;
     control::requests::check(&acl, &watch.state(), &parts).map_err(HttpError::reserved)?;
     let token = token.unwrap_or_default().to_owned().into();

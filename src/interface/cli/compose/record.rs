@@ -100,7 +100,7 @@ pub(super) async fn load(
     };
     let record = Record { client: &connection.client(), job: &job };
     if let Some(last) = &inputs.last
-        && let Some(today) = record.access().await?
+        && let Some(mut today) = record.access().await?
     {
         if launch.services.is_empty() && !launch.choices.no_recreate {
             let mut followed = last.definition.clone();
@@ -113,6 +113,7 @@ pub(super) async fn load(
         // The plan reports an invalid flag.
         drop(inputs.changes.apply(&loaded.project, &mut options));
         let domains: Vec<_> = options.domains.iter().map(ToString::to_string).collect();
+        today.resubmit(&loaded.project);
         let access = today.follow(&loaded.project, &domains);
         access.apply(&mut loaded.project);
         inputs.access_notes = Some(access.notes());

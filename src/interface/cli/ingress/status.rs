@@ -60,7 +60,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
         sections.push(nodes_table(&status.nodes));
         if status.nodes.len() > 1 && !settings_source.is_empty() {
             sections
-                .push(format!("The other hosts get the `ingress` settings of {settings_source}."));
+                .push(format!("The other hosts get the `ingress` settings of {settings_source}, unless their files have them."));
         }
         sections.retain(|section| !section.is_empty());
         sections.join("\n\n")

@@ -35,21 +35,32 @@ pub(super) fn read(host: &Destination, shell: &mut Shell) -> Result<Links, Failu
 /// Returns a note for each of the `copied` settings that names a network which `host` lacks. Fails if
 /// one names a private interface whose namesake there is public.
 pub(super) fn check(
-    copied: &[Setting],
+    copied: &mut Vec<Setting>,
     server: &mut Login,
     host: &Destination,
     shell: &mut Shell,
 ) -> Result<Vec<String>, Failure> {
     let is_network = |it: &&Setting| is_in(INTERFACE, &it.0) || is_in("client.host_network", &it.0);
-    let networks: Vec<_> = copied.iter().filter(is_network).collect();
-    if networks.is_empty() {
+    if !copied.iter().any(|it| is_network(&it)) {
         return Ok(Vec::new());
     }
     let (old, new) = (read(&server.host, &mut server.shell)?, read(host, shell)?);
-    let notes = networks
-        .into_iter()
+    // A public interface restricts nothing, so the host's defaults are no wider.
+    if public_interface(copied, &old).is_some_and(|it| !new.contains_key(it)) {
+        copied.retain(|it| !is_in(INTERFACE, &it.0));
+    }
+    let notes = copied.iter().filter(is_network)
         .filter_map(|it| compare(it, &old, &new, &host.to_string()).transpose());
     notes.collect()
+}
+
+/// Returns the `network_interface` in `settings`, if it has a public address.
+pub(super) fn public_interface<'a>(settings: &'a [Setting], links: &Links) -> Option<&'a str> {
+    find(settings, INTERFACE)?.as_str().filter(|it| has_public(links, it) == Some(true))
+}
+
+fn has_public(links: &Links, name: &str) -> Option<bool> {
+    links.get(name).map(|all| all.iter().copied().any(|it| it.is_ipv4() && is_public(it)))
 }
 
 fn compare(
@@ -75,10 +86,7 @@ fn compare(
     if !name.ends_with("interface") || text.is_empty() || text.contains("{{") {
         return Ok(None);
     }
-    let has_public = |links: &Links| {
-        links.get(text).map(|all| all.iter().copied().any(|it| it.is_ipv4() && is_public(it)))
-    };
-    match (has_public(old), has_public(new)) {
+    match (has_public(old, text), has_public(new, text)) {
         (_, None) => Ok(closed(&format!("interface {text}"))),
         (Some(false), Some(true)) => Err(Failure::new(format!(
             "`{name}` keeps ports on the private interface {text}, which is public on {host}"
@@ -114,6 +122,8 @@ mod tests {
         assert!(found("ens3", "10.0.0.2").flatten().unwrap().contains("no interface eth0"));
         assert_eq!(found("eth0", "203.0.113.2"), None);
         let server = [setting.clone()];
+        let public = ["10.0.0.1", "203.0.113.1"].map(|ip| public_interface(&server, &links("eth0", ip)));
+        assert_eq!(public, [None, Some("eth0")]);
         assert!(without_public_ports(&server, &[]).is_some());
         assert_eq!(
             [without_public_ports(&server, &server), without_public_ports(&[], &[])],

@@ -104,7 +104,7 @@ struct Identity {
 }
 
 impl Login {
-    fn get_now<T: DeserializeOwned>(&mut self, call: Call<T>) -> Result<T, Failure> {
+    pub(super) fn get_now<T: DeserializeOwned>(&mut self, call: Call<T>) -> Result<T, Failure> {
         decode(query(&mut self.shell, &["api", &call.json().target()]).map_err(failed(&self.host))?)
     }
 
@@ -177,7 +177,7 @@ pub(crate) fn run(args: &Args, connection: &Connection) -> Outcome {
             .hint("change the new host's name, or set `name` in its /etc/stead"));
     }
     check_shares(&mut old, &mut new)?;
-    let settings = Transfer::plan(&mut old, &new.host, &mut new.shell, Scope::Successor)?;
+    let settings = Transfer::plan(&mut old, &new.host, &mut new.shell, Scope::Successor, false)?;
     settings.print();
     if member.is_none() {
         print(&format!("- install stead on {}, and replicate the state and the keys", new.host));

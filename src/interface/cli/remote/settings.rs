@@ -6,10 +6,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use serde_json::Value;
+use stead_api_client::v1;
 use stead_config::flat::RETIRED_FILE;
 use stead_remote::shell::Shell;
 use stead_remote::{Destination, RemoteError};
 use stead_sys::escape::{HclKey, HclValue, ShellWord};
+use stead_view::access::AccessReport;
 
 use super::{Login, failed, interfaces};
 use crate::exit::Failure;
@@ -87,6 +89,19 @@ fn binds_own_address((path, value): &Setting) -> bool {
         && address.is_some_and(|it| !it.ip().is_unspecified() && !it.ip().is_loopback())
 }
 
+/// Whether a copy of a setting would keep the host from following later changes. Those of `acme` are
+/// copied, because other settings are valid only with them.
+fn is_inherited((path, _): &Setting) -> bool {
+    is_in("ingress", path) && !is_in("ingress.acme", path) && stead_config::shared::is_shared(&path[1..])
+}
+
+/// Whether the cluster's `ingress` settings are those of `server`.
+fn is_source(server: &mut Login) -> bool {
+    let Ok(report) = server.get_now(v1::ingress().read_as::<AccessReport>()) else { return false };
+    let is_named = |name: &str| name.rsplit_once('.').is_some_and(|it| it.0 == report.settings_source);
+    server.get_now(v1::agent()).is_ok_and(|it| is_named(&it.member.name))
+}
+
 fn data_dir(all: &[Setting]) -> String {
     let dir = find(all, "data_dir").and_then(Value::as_str).filter(|it| !it.is_empty());
     ShellWord(dir.unwrap_or(stead_config::DATA_DIR)).to_string()
@@ -135,12 +150,13 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    /// Reads both hosts, and changes neither.
+    /// Reads both hosts, and changes neither. With `inherits`, the host can follow the cluster's settings.
     pub(super) fn plan(
         server: &mut Login,
         host: &Destination,
         shell: &mut Shell,
         scope: Scope,
+        inherits: bool,
     ) -> Result<Self, Failure> {
         let own = read(host, shell)?;
         let test = format!("test -e {}/tls/cert.pem && test ! -e {RETIRED_FILE}", data_dir(&own));
@@ -155,9 +171,11 @@ impl Transfer {
             all.iter().filter(is_missing).cloned().partition(|it| scope.includes(&it.0));
         let mut plan = Self { copied, omitted, ..Self::default() };
         if scope == Scope::Successor {
-            plan.notes = interfaces::check(&plan.copied, server, host, shell)?;
-        } else {
-            plan.copied.extend(interfaces::without_public_ports(&all, &own));
+            plan.notes = interfaces::check(&mut plan.copied, server, host, shell)?;
+        } else if let Some(setting) = interfaces::without_public_ports(&all, &own)
+            && interfaces::public_interface(&all, &interfaces::read(&server.host, &mut server.shell)?).is_none()
+        {
+            plan.copied.push(setting);
         }
         if let Some((path, _)) = plan.copied.iter().find(|it| binds_own_address(it)) {
             return Err(Failure::new(format!(
@@ -174,6 +192,9 @@ impl Transfer {
         if scope == Scope::Successor {
             plan.add_volumes(server)?;
             plan.add_defaults(server, &all, &own)?;
+        }
+        if inherits && plan.copied.iter().any(is_inherited) && is_source(server) {
+            plan.copied.retain(|it| !is_inherited(it));
         }
         if !plan.copied.is_empty() {
             // One command, so that an interruption cannot skip the restart.

@@ -26,7 +26,7 @@ pub use self::rules::{Rules, narrowed};
 use crate::Project;
 use crate::catalog::LOGIN_KEY;
 use crate::convert::{Domain, PublicPort, network};
-use crate::project::Service;
+use crate::project::{MountKind, Service};
 use crate::record::Definition;
 
 /// Number of removed services, and of former domains of one service, that a record keeps.
@@ -56,12 +56,16 @@ struct Site {
     /// The image's repository and the container's ports, which identify a renamed service.
     image: String,
     ports: BTreeSet<u16>,
+    /// The volumes and host paths that it mounts.
+    mounts: BTreeSet<String>,
     domains: BTreeSet<String>,
     /// The domains that it had earlier. They keep their restrictions if they are added again.
     former: Vec<String>,
     /// Whether the files no longer have the service.
     is_gone: bool,
     declared: Rules,
+    /// After going back, the rules that the owner's directory or repository still declares.
+    submitted: Option<Rules>,
     rules: Rules,
 }
 
@@ -81,8 +85,14 @@ impl Site {
         let own = own.filter(|it| it.service == service.name).map(|it| it.host);
         let exposed = service.expose.iter().map(|(range, _)| range.first);
         let image = ImageName::parse(service.image.as_str()).map(|it| it.repository);
+        let mounts = service.volumes.iter().filter_map(|it| match &it.kind {
+            MountKind::Volume { source, .. } => source.clone(),
+            MountKind::Bind { source, .. } => Some(source.display().to_string()),
+            MountKind::Tmpfs { .. } => None,
+        });
         Self {
             service: service.name.clone(),
+            mounts: mounts.collect(),
             image: image.unwrap_or_default().to_owned(),
             ports: service.ports.iter().map(|it| it.target).chain(exposed).collect(),
             domains: own.chain(rules::hosts(&declared)).collect(),
@@ -161,6 +171,10 @@ impl Access {
         let all = Self::of(project, &[]).sites;
         for new in &all {
             let Some(old) = self.renamed(project, &all, new) else { continue };
+            // Another service with the same image would publish other data.
+            if !new.mounts.is_subset(&old.mounts) {
+                continue;
+            }
             for text in &mut definition.domains {
                 if let Some(it) = text.parse().ok().filter(|it: &Domain| it.service == old.service)
                 {
@@ -176,6 +190,16 @@ impl Access {
         }
     }
 
+    /// Takes the edits in the owner's directory or repository since the app went back. Call it before
+    /// [`Self::follow`], which finds none if they equal the older files, as after `git revert`.
+    pub fn resubmit(&mut self, project: &Project) {
+        for site in &mut self.sites {
+            if let Some((old, service)) = site.submitted.take().zip(project.service(&site.service)) {
+                site.rules = rules::reverted(&site.rules, &old, &rules::of(project, service));
+            }
+        }
+    }
+
     /// Returns the record after an edit, whose result is `project` with these `domains`.
     #[must_use]
     pub fn follow(&self, project: &Project, domains: &[String]) -> Self {
@@ -187,6 +211,7 @@ impl Access {
             if let Some(old) = same {
                 site.rules = rules::edited(&old.rules, &old.declared, &site.declared);
                 site.former = old.former.iter().chain(&old.domains).cloned().collect();
+                site.submitted.clone_from(&old.submitted);
             }
             if let Some(old) = renamed {
                 site.add_guards(old);
@@ -227,6 +252,11 @@ impl Access {
                 wanted.entry(LOGIN_KEY.to_owned()).or_insert_with(|| "true".to_owned());
             }
             site.rules = rules::kept(&wanted, &site.declared);
+            site.submitted = today.map(|it| {
+                let last = it.submitted.as_ref().unwrap_or(&it.declared);
+                // A restore may bring the directory's files back too, and that is no edit.
+                then.map_or_else(|| rules::without_new_guards(&site.declared, last), |_| last.clone())
+            });
             site.former = today.iter().flat_map(|it| it.former.clone()).collect();
         }
         self.with(sites)
@@ -305,10 +335,17 @@ impl Access {
         }
     }
 
-    /// Returns a note for each service whose files have a rule that is not in effect.
+    /// Returns a note for each service whose files lack a route, or have a rule that is not in effect.
     pub fn notes(&self) -> Vec<String> {
         let note = |site: &Site| {
             let mut keys = rules::differences(&site.declared, &site.rules);
+            let is_extra = |key: &&&String| rules::is_rule(key) && !site.declared.contains_key(**key);
+            if let Some(key) = keys.iter().find(is_extra) {
+                return Some(format!(
+                    "`{}` keeps the route `{key}`, which its file lacks; an undo with -old-access removes it",
+                    site.service
+                ));
+            }
             keys.retain(|key| site.declared.contains_key(*key));
             let (first, more) = (keys.first()?, if keys.len() > 1 { " and more" } else { "" });
             Some(format!(

@@ -92,7 +92,7 @@ pub(super) fn is_guarded(rules: &Rules) -> bool {
 
 /// Returns the host names in the rules of Traefik's routers.
 pub(super) fn hosts(rules: &Rules) -> BTreeSet<String> {
-    let texts = rules.iter().filter(|(key, _)| key.rsplit('.').next() == Some("rule"));
+    let texts = rules.iter().filter(|(key, _)| is_rule(key));
     let parsed: Vec<_> = texts.filter_map(|it| parse_http(it.1).ok()).collect();
     parsed.iter().filter_map(Rule::hosts).flatten().map(str::to_owned).collect()
 }
@@ -112,6 +112,24 @@ pub(super) fn edited(effect: &Rules, old: &Rules, new: &Rules) -> Rules {
         rules.extend(new.get(key).map(|it| (key.clone(), it.clone())));
     }
     rules
+}
+
+/// Like [`edited`], but no older password returns, because no plan would name that.
+pub(super) fn reverted(effect: &Rules, old: &Rules, new: &Rules) -> Rules {
+    let is_password = |key: &str| key.to_ascii_lowercase().ends_with("auth.users");
+    let mut rules = edited(effect, old, new);
+    for (key, value) in rules.iter_mut().filter(|it| is_password(it.0)) {
+        let Some(today) = effect.get(key) else { return effect.clone() };
+        value.clone_from(today);
+    }
+    rules
+}
+
+/// Returns `rules` without the restrictions that `other` lacks.
+pub(super) fn without_new_guards(rules: &Rules, other: &Rules) -> Rules {
+    let mut all = rules.clone();
+    all.retain(|key, _| !GUARDS.contains(&key.as_str()) || !is_on(rules, key) || is_on(other, key));
+    all
 }
 
 /// Returns `today`'s rules for an older file that has the `declared` ones.
@@ -189,6 +207,11 @@ fn source(rules: &Rules) -> [Source; 1] {
         tags.push("traefik.enable=true".to_owned());
     }
     [Source { name: "service".to_owned(), tags, ..Source::default() }]
+}
+
+/// Whether a label is the rule of a router.
+pub(super) fn is_rule(key: &str) -> bool {
+    key.rsplit('.').next() == Some("rule")
 }
 
 /// Whether a label lists middlewares.

@@ -126,3 +126,41 @@ fn the_default_login_covers_later_services() {
         ["true", "true", "false"]
     );
 }
+
+fn resubmitted(mut access: Access, project: &Project) -> Access {
+    access.resubmit(project);
+    access.follow(project, &[])
+}
+
+#[test]
+fn a_revert_in_the_source_is_an_edit_but_returns_no_password() {
+    let api = "traefik.http.routers.api.rule";
+    let old = routed(&format!("{LIST}: auth, {AUTH}: 'a:old'"));
+    let new = routed(&format!("{LIST}: auth, {AUTH}: 'a:new', {api}: 'Host(`api.test`)'"));
+    let back = Access::of(&new, &[]).returning(&old, &[], Some(&Access::of(&old, &[])));
+    let back = back.follow(&old, &[]);
+    assert!(back.notes()[0].contains(api));
+    assert_eq!(rule(&resubmitted(back.clone(), &new), "web", api), "Host(`api.test`)");
+    let reverted = resubmitted(back, &old);
+    assert_eq!([api, AUTH].map(|it| rule(&reverted, "web", it)), ["", "a:new"]);
+}
+
+#[test]
+fn restored_files_add_a_login_and_remove_none() {
+    let (open, closed) = (web(""), web("x-stead-login: true"));
+    for (today, old) in [(&open, &closed), (&closed, &open)] {
+        let restored = Access::of(today, &[]).returning(old, &[], None);
+        assert_eq!(rule(&resubmitted(restored, old), "web", LOGIN_KEY), "true");
+    }
+}
+
+#[test]
+fn a_domain_does_not_follow_to_a_service_with_other_data() {
+    let before = Access::of(&web("volumes: ['/srv/site:/www']"), &domain("web"));
+    for (path, service) in [("site", "app"), ("taxes", "web")] {
+        let mut definition = Definition { domains: domain("web").into(), ..Definition::default() };
+        let new = project(&format!("app: {{image: a, volumes: ['/srv/{path}:/www']}}"));
+        before.follow_renames(&new, &mut definition);
+        assert_eq!(definition.domains, domain(service));
+    }
+}

@@ -5,7 +5,7 @@
 //!                                              └▶ the leader ────────────┴▶ under the host's own files
 //! ```
 //!
-//! The first leader is the source. Once it has left the cluster, the next leader takes its place, and
+//! The oldest server is the source. Once it has left the cluster, the next leader takes its place, and
 //! the settings stay until that server's files name them. [`stead_config::shared`] selects and merges.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,10 +21,10 @@ use stead_feature::calls::{json_body, within};
 use stead_feature::{Caller, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::INGRESS_NAMESPACE;
-use stead_model::{NodeId, VariableKey};
+use stead_model::{Node, NodeId, VariableKey};
 use stead_routes::extensions::ExtendedSettings;
 use stead_server::Server;
-use stead_state::{Table, Topic};
+use stead_state::{State, Table, Topic};
 use stead_sys::error::ErrorKind;
 use stead_sys::tasks::blocking;
 use tokio::sync::watch;
@@ -55,6 +55,8 @@ struct Record {
     earlier_hosts: BTreeSet<String>,
     /// The groups of settings that have changed since then.
     changed: BTreeSet<String>,
+    /// Whether the source has yet to store its settings for the first time, which is no change.
+    is_pending: bool,
 }
 
 /// Returns the name of the settings that an earlier host starts to follow together.
@@ -69,6 +71,9 @@ fn group(path: &[String]) -> String {
 impl Record {
     /// Replaces the source's settings.
     fn update(&mut self, offered: &Flat) {
+        if std::mem::take(&mut self.is_pending) {
+            self.settings.clone_from(offered);
+        }
         let units: BTreeSet<String> = offered.iter().map(|it| unit(&it.0)).collect();
         let mut all = self.settings.clone();
         all.retain(|it| !self.written.contains(&unit(&it.0)) && !units.contains(&unit(&it.0)));
@@ -296,10 +301,10 @@ impl Ingress {
         settings
     }
 
-    /// Describes the origin of the cluster's settings, if other hosts get any.
+    /// Returns the name of the source, once it has stored its settings.
     pub(super) fn settings_source(&self) -> Option<String> {
         let record = Record::read(self.server.as_ref()?).ok()??;
-        (!record.settings.is_empty()).then_some(record.name)
+        (!record.is_pending).then_some(record.name)
     }
 
     /// Stores the settings of this server's files, if it is the source or has to become that.
@@ -331,11 +336,21 @@ impl Ingress {
                 let servers = members.iter().map(|it| it.member.name.as_str());
                 let servers = servers
                     .map(|it| it.strip_suffix(&format!(".{}", self.config.region)).unwrap_or(it));
-                let earlier_hosts: BTreeSet<_> = nodes.chain(servers.map(str::to_owned)).collect();
+                let servers: Vec<&str> = servers.collect();
+                let earlier_hosts: BTreeSet<_> = nodes.chain(servers.iter().map(|it| (*it).to_owned())).collect();
                 if offered.is_empty() && earlier_hosts.len() < 2 {
                     return Ok(());
                 }
-                Record { settings: offered.clone(), earlier_hosts, ..Record::default() }
+                let record = Record { earlier_hosts, is_pending: true, ..Record::default() };
+                // After an upgrade, any server may lead first. Only their nodes show their ages.
+                let nodes = servers.iter().map(|name| newest_node(&state, name));
+                let nodes: Vec<_> = nodes.collect::<Option<_>>().unwrap_or_default();
+                let oldest = members.iter().zip(nodes).min_by_key(|it| it.1.create_index);
+                if let Some((member, node)) = oldest.filter(|it| it.0.id != id) {
+                    let (name, node) = (node.name.clone(), Some(node.id.clone()));
+                    return Record { server: member.id, name, node, ..record }.write(server).await;
+                }
+                record
             }
         };
         (new.server, new.name) = (id, self.config.name.clone());
@@ -414,6 +429,10 @@ impl Ingress {
             }
         }
     }
+}
+
+fn newest_node(state: &State, name: &str) -> Option<Arc<Node>> {
+    state.nodes().filter(|it| it.name == name).max_by_key(|it| it.create_index).cloned()
 }
 
 fn is_leader(server: &Server) -> bool {
