@@ -1,6 +1,6 @@
 //! The destination of a transfer. It applies records, and hashes the data that it reads back.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
@@ -19,6 +19,9 @@ use crate::tree::open_root;
 
 /// The unit of holes within a block.
 const PAGE_BYTES: usize = 4 << 10;
+/// Number of small files that the disk reads at the same time, and the blocks that each may have.
+const READ_AHEAD_FILES: usize = 64;
+const READ_AHEAD_BLOCKS: usize = 16;
 
 /// The content of a regular file, as it was last read back.
 #[derive(Debug, Default)]
@@ -170,6 +173,7 @@ impl Receiver {
         for (path, _) in &self.roots {
             let root = open_root(path)?;
             syncfs(File::open(root.path())?).map_err(|errno| located(path, &errno.into()))?;
+            read_small_files(&root, &mut before).map_err(|error| located(path, &error))?;
             let walked = root.walk(&mut |path, entry| {
                 if !entry.meta.is_file() {
                     return digest.add(path, entry, None);
@@ -187,6 +191,62 @@ impl Receiver {
     }
 }
 
+/// Blocks of a file that were requested from the disk.
+struct Reading {
+    file: File,
+    size: u64,
+    blocks: Vec<u64>,
+}
+
+impl Reading {
+    fn start(entry: &Entry, dirty: BTreeSet<u64>) -> io::Result<Self> {
+        let (file, size) = (entry.read()?, entry.meta.len());
+        let blocks: Vec<u64> =
+            dirty.into_iter().filter(|it| blocks::length(*it, size) > 0).collect();
+        // The blocks must come from the disk. All runs are requested before the first is awaited.
+        for advice in
+            [PosixFadviseAdvice::POSIX_FADV_DONTNEED, PosixFadviseAdvice::POSIX_FADV_WILLNEED]
+        {
+            for run in blocks.chunk_by(|block, next| block + 1 == *next) {
+                let (offset, length) = (run[0] * BLOCK_BYTES, run.len() as u64 * BLOCK_BYTES);
+                posix_fadvise(&file, offset.cast_signed(), length.cast_signed(), advice)?;
+            }
+        }
+        Ok(Self { file, size, blocks })
+    }
+
+    fn finish(self, hashes: &mut Hashes) -> io::Result<()> {
+        let found = blocks::hash_all(&self.file, self.size, &self.blocks)?;
+        hashes.extend(self.blocks.into_iter().zip(found));
+        Ok(())
+    }
+}
+
+/// Reads back the files with few changed blocks, if there are many. One by one, each would wait for the disk.
+fn read_small_files(root: &Entry, contents: &mut HashMap<InodeId, Content>) -> io::Result<()> {
+    let is_small = |it: &Content| (1..=READ_AHEAD_BLOCKS).contains(&it.dirty.len());
+    if contents.values().filter(|it| is_small(it)).count() < READ_AHEAD_FILES {
+        return Ok(());
+    }
+    let mut pending = VecDeque::new();
+    root.walk(&mut |_, entry| {
+        if let Some(content) =
+            contents.get_mut(&entry.id()).filter(|it| entry.meta.is_file() && is_small(it))
+        {
+            content.changed = Some(entry.changed());
+            pending.push_back((
+                entry.id(),
+                Reading::start(entry, std::mem::take(&mut content.dirty))?,
+            ));
+        }
+        let mut due = pending.drain(..pending.len().saturating_sub(READ_AHEAD_FILES));
+        due.try_for_each(|(id, it)| it.finish(&mut contents.entry(id).or_default().hashes))
+    })?;
+    pending
+        .into_iter()
+        .try_for_each(|(id, it)| it.finish(&mut contents.entry(id).or_default().hashes))
+}
+
 /// Returns the current content of a file. It is read completely if another process has changed it.
 fn read_back(entry: &Entry, known: Option<Content>) -> io::Result<Content> {
     let known = known.filter(|it| it.changed.is_none_or(|changed| changed == entry.changed()));
@@ -197,20 +257,7 @@ fn read_back(entry: &Entry, known: Option<Content>) -> io::Result<Content> {
         let present = blocks::present(&file, size)?;
         hashes.extend(present.iter().copied().zip(blocks::hash_all(&file, size, &present)?));
     } else if !dirty.is_empty() {
-        let file = entry.read()?;
-        let dirty: Vec<u64> =
-            dirty.into_iter().filter(|it| blocks::length(*it, size) > 0).collect();
-        let runs = || dirty.chunk_by(|block, next| block + 1 == *next);
-        // The blocks must come from the disk. All runs are requested before the first is awaited.
-        for advice in
-            [PosixFadviseAdvice::POSIX_FADV_DONTNEED, PosixFadviseAdvice::POSIX_FADV_WILLNEED]
-        {
-            for run in runs() {
-                let (offset, length) = (run[0] * BLOCK_BYTES, run.len() as u64 * BLOCK_BYTES);
-                posix_fadvise(&file, offset.cast_signed(), length.cast_signed(), advice)?;
-            }
-        }
-        hashes.extend(dirty.iter().copied().zip(blocks::hash_all(&file, size, &dirty)?));
+        Reading::start(entry, dirty)?.finish(&mut hashes)?;
     }
     Ok(Content { hashes, dirty: BTreeSet::new(), changed: Some(entry.changed()) })
 }

@@ -247,3 +247,23 @@ proptest! {
         crate::fuzz(&bytes[..length]);
     }
 }
+
+#[test]
+fn damage_to_one_of_many_small_files_is_found() {
+    for damaged in [None, Some("0"), Some("99")] {
+        let mut pair = Pair::of_directories();
+        (0..200).for_each(|it| fs::write(pair.from.join(it.to_string()), noise(it, 100)).unwrap());
+        let mut emit = |message| match message {
+            Message::Records(records) => pair.receiver.apply(&records),
+            Message::Control(_) => Ok(()),
+        };
+        pair.sender.pass(false, &mut emit).unwrap();
+        if let Some(file) = damaged.map(|it| open(&pair.to.join(it)).unwrap()) {
+            let modified = file.metadata().unwrap().modified().unwrap();
+            file.write_all_at(b"damage", 0).unwrap();
+            file.set_modified(modified).unwrap();
+        }
+        let is_equal = pair.receiver.verify().unwrap() == pair.sender.verify().unwrap();
+        assert_eq!(is_equal, damaged.is_none());
+    }
+}
