@@ -60,6 +60,7 @@ away() {
   on host3 sh -ec 'touch /run/stopping; systemctl stop stead'
   eventually has_alerts "$1"
   eventually prints 'host3 .*down' on host1 stead node status
+  exits 1 'cannot be placed|unreachable' on host1 stead app start notes
   sleep 35
   on host3 sh -ec 'rm /run/stopping; systemctl start stead'
   eventually has_alerts "$1 resolved"

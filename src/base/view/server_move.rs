@@ -51,8 +51,11 @@ pub struct Inventory {
     pub of_system_jobs: BTreeSet<PathBuf>,
     /// IDs of the jobs that were not working before the move.
     pub broken: BTreeSet<String>,
-    /// Each copied store that has changed on the old node since, with one changed path.
-    pub changed: Vec<(PathBuf, PathBuf)>,
+    /// Each copied store that has changed on the old node since, with the path that has changed last
+    /// and the time of the copy in Unix seconds.
+    pub changed: Vec<(PathBuf, PathBuf, i64)>,
+    /// The paths that were to move, have not, and are no longer among the `stores`.
+    pub dropped: BTreeSet<PathBuf>,
 }
 
 /// A volume, a directory or a file.
@@ -61,6 +64,8 @@ pub struct Inventory {
 pub struct Store {
     pub name: String,
     pub path: PathBuf,
+    /// The relative paths within it that are not a part of it.
+    pub cuts: Vec<PathBuf>,
     pub jobs: BTreeSet<String>,
     pub bytes: u64,
     pub is_written: bool,

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
+use stead_model::node::NodeStatus;
 use stead_model::reason::NodeRemoved;
 use stead_model::{Node, NodeId};
 use stead_server::{CLIENT_KEY_ATTRIBUTE as KEY_ATTRIBUTE, Server, ServerError};
@@ -91,7 +92,16 @@ pub(crate) fn with_key(registration: &[u8], key: &str) -> Result<Bytes, RpcError
 
 /// Returns whether the node's agent is one of the servers.
 pub fn is_server(server: &Server, node: &Node) -> bool {
-    !node.attributes.contains_key(KEY_ATTRIBUTE)
+    // A host that was installed again has a new node with the old name.
+    let is_successor = |it: &Node| {
+        it.name == node.name
+            && it.status == NodeStatus::Ready
+            && !it.attributes.contains_key(KEY_ATTRIBUTE)
+    };
+    let is_replaced =
+        node.status == NodeStatus::Down && server.state().nodes().any(|it| is_successor(it));
+    !is_replaced
+        && !node.attributes.contains_key(KEY_ATTRIBUTE)
         && server.raft().members().iter().any(|it| it.member.name == node.name)
 }
 

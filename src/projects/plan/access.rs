@@ -245,7 +245,8 @@ pub fn has_new_checks(old: &Job, new: &Job) -> bool {
     // Such a port has only passed to another service.
     let is_kept = |port: &Port| {
         let mut all = new.task_groups.iter().flat_map(ports::of);
-        port.value > 0 && all.any(|it| it.value == port.value && ports::reach(it) >= ports::reach(port))
+        port.value > 0
+            && all.any(|it| it.value == port.value && ports::reach(it) >= ports::reach(port))
     };
     let has_wider_port = |group: &TaskGroup| {
         let today = ports::group_in(new, old, group);

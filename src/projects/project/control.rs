@@ -13,7 +13,7 @@ use stead_compose::record::{Applied, Edit};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
 use stead_model::container::{self, Action, Container, Control, State};
-use stead_model::{Job, project};
+use stead_model::{EvalStatus, Job, project};
 use stead_sys::error::ErrorKind;
 
 use crate::adopt;
@@ -52,6 +52,17 @@ pub(crate) async fn start(session: &Session) -> NodeApiResult<Applied> {
     if !job.stop && !containers(session, &job).iter().any(Container::needs_start) {
         if containers(session, &job).iter().any(|it| it.state == State::Sleeping) {
             session.send(v1::wake().with("job", &job.id).body(&json!({}))).await?;
+        }
+        // A service that waits for its node has no container. The caller gets the reason from this.
+        if session
+            .store
+            .0
+            .state()
+            .evals_by_job(&session.key)
+            .any(|it| it.status == EvalStatus::Blocked)
+        {
+            let call = v1::evaluate_job(&job.id).body(&json!({ "JobID": job.id }));
+            return Ok(applied(&record, &session.send(call).await?.eval_id));
         }
         return Ok(applied(&record, ""));
     }

@@ -168,7 +168,10 @@ fn no_request_for_a_job_or_another_caller_counts_as_roots() {
     let response = || std::fs::read_to_string(&out).ok().filter(|text| !text.is_empty());
     assert!(eventually("the task has a response", response).starts_with("Permission denied"));
     let host = Namespace::current();
-    assert!(host.sh(&format!("{curl} -H 'X-Forwarded-For: 192.0.2.1'")).starts_with("Permission denied"));
+    assert!(
+        host.sh(&format!("{curl} -H 'X-Forwarded-For: 192.0.2.1'"))
+            .starts_with("Permission denied")
+    );
     assert!(host.sh(&curl).contains("Bootstrap Token"));
 }
 

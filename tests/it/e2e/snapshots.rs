@@ -335,6 +335,12 @@ fn an_empty_server_restores_a_snapshot_without_its_key_apart_from_the_secrets() 
     new.ok(&["var", "put", "nomad/jobs/notes", "password=two"]);
     assert_eq!(new.alloc_with("notes", "running"), waiting);
 
+    // Both nodes have the name of this host.
+    let [lost, own] =
+        [&old, &new].map(|it| it.api("/v1/agent/self")["stats"]["client"]["node_id"].clone());
+    new.fails(&["node", "remove", "-yes", own.as_str().unwrap()], "is also a server");
+    new.ok(&["node", "remove", "-yes", lost.as_str().unwrap()]);
+
     // It now has something to lose.
     let output = new.as_root(&["operator", "snapshot", "restore", &file]);
     assert!(String::from_utf8_lossy(&output.stderr).contains("this server has a different key"));

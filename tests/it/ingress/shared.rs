@@ -97,7 +97,13 @@ impl Lab {
     fn lead_from_second(&self) {
         let address = "10.0.0.3:4647";
         eventually("the second server leads", || {
-            self.hosts[0].agent.as_root(&["operator", "raft", "transfer-leadership", "-peer-address", address]);
+            self.hosts[0].agent.as_root(&[
+                "operator",
+                "raft",
+                "transfer-leadership",
+                "-peer-address",
+                address,
+            ]);
             (self.hosts[1].agent.try_api_as_root("/v1/status/leader")? == address).then_some(())
         });
     }

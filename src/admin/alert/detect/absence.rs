@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use stead_model::node::NodeStatus;
-use stead_model::{Allocation, ClientStatus, JobKey, JobType, Node};
+use stead_model::{Allocation, ClientStatus, JobKey, JobType, Node, standby};
 use stead_state::State;
 
 /// Number of apps that an alert names.
@@ -39,8 +39,17 @@ pub(super) fn waiting(state: &State) -> BTreeSet<JobKey> {
 /// Returns a line that names the apps of the nodes called `name`, or nothing.
 pub(super) fn describe(state: &State, name: &str) -> String {
     let all = state.nodes().filter(|it| it.name == name).flat_map(|it| jobs_on(state, it));
-    let names: BTreeSet<String> = all.map(|it| it.id.to_string()).collect();
+    let all: Vec<JobKey> = all.collect();
+    let has_standby =
+        all.iter().filter_map(|it| state.job(it)).any(|it| standby::Settings::of(it).is_some());
+    let advice =
+        if has_standby { " `stead job failover` starts those with a standby copy." } else { "" };
+    let names: BTreeSet<String> = all.iter().map(|it| it.id.to_string()).collect();
     let mut listed: Vec<String> = names.iter().take(MAX_NAMED).cloned().collect();
     listed.extend((names.len() > MAX_NAMED).then(|| format!("{} more", names.len() - MAX_NAMED)));
-    if listed.is_empty() { String::new() } else { format!("Its apps: {}.\n", listed.join(", ")) }
+    if listed.is_empty() {
+        String::new()
+    } else {
+        format!("Its apps: {}.{advice}\n", listed.join(", "))
+    }
 }

@@ -33,6 +33,8 @@ pub(super) enum Action {
     InspectTarget(Vec<Item>),
     /// Returns the node's time in Unix nanoseconds, and a later summary of each tree.
     Scan(Vec<Tree>),
+    /// Returns the host directories with content that tasks have ever written, each with its last job.
+    ListWritten,
     /// Returns the image that a task has on the node.
     Image(ImageQuery),
     /// Starts the source's worker. Returns the size of each item.

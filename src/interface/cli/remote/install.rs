@@ -175,7 +175,8 @@ pub(crate) fn run(host: &Destination, mut command: Command) -> Outcome {
         let mut server = Login::open(&server)?;
         let scope = if args.server { Scope::Server } else { Scope::Client };
         let inherits = target.staged.version == env!("CARGO_PKG_VERSION");
-        let transfer = Transfer::plan(&mut server, host, &mut target.staged.shell, scope, inherits)?;
+        let transfer =
+            Transfer::plan(&mut server, host, &mut target.staged.shell, scope, inherits)?;
         transfer.print();
         let check = || target.check(&Command::default()).map(drop);
         if !join::resolve(&mut server, &mut command.args, command.listen, check)? {

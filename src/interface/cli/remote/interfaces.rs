@@ -49,7 +49,9 @@ pub(super) fn check(
     if public_interface(copied, &old).is_some_and(|it| !new.contains_key(it)) {
         copied.retain(|it| !is_in(INTERFACE, &it.0));
     }
-    let notes = copied.iter().filter(is_network)
+    let notes = copied
+        .iter()
+        .filter(is_network)
         .filter_map(|it| compare(it, &old, &new, &host.to_string()).transpose());
     notes.collect()
 }
@@ -122,7 +124,8 @@ mod tests {
         assert!(found("ens3", "10.0.0.2").flatten().unwrap().contains("no interface eth0"));
         assert_eq!(found("eth0", "203.0.113.2"), None);
         let server = [setting.clone()];
-        let public = ["10.0.0.1", "203.0.113.1"].map(|ip| public_interface(&server, &links("eth0", ip)));
+        let public =
+            ["10.0.0.1", "203.0.113.1"].map(|ip| public_interface(&server, &links("eth0", ip)));
         assert_eq!(public, [None, Some("eth0")]);
         assert!(without_public_ports(&server, &[]).is_some());
         assert_eq!(

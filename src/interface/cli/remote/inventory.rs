@@ -65,9 +65,35 @@ pub(super) fn read(host: &mut Login, request: &ServerMove) -> Result<Inventory, 
     })
 }
 
+/// Keeps the jobs with their files while the new host joins.
+pub(super) fn tie_jobs(old: &mut Login, request: &ServerMove) -> Result<(), Failure> {
+    let (path, body) = (v1::begin_server_move().target(), serde_json::json!(request).to_string());
+    let script = format!("stead operator api {} {}", ShellWord(&path), ShellWord(&body));
+    old.output("begin the move", &script).map(drop)
+}
+
+/// Returns whether both hosts have files in `store`, and not the same. The move compares more than this.
+fn differs(store: &Store, hosts: [&mut Login; 2]) -> Result<bool, Failure> {
+    const NO_FILES: &str = "4294967295 0";
+    let prune = |cut: &PathBuf| {
+        let literal: String = cut.to_string_lossy().chars().flat_map(|it| ['\\', it]).collect();
+        format!("-path ./{} -prune -o", ShellWord(&literal))
+    };
+    let script = format!(
+        "path={}; if [ -f \"$path\" ]; then cat \"$path\"; else cd \"$path\" && \
+         find . {} -type f -printf '%P %s %Ts %m %U %G\\n' | LC_ALL=C sort; fi | cksum",
+        ShellWord(&store.path.to_string_lossy()),
+        store.cuts.iter().map(prune).collect::<Vec<_>>().join(" ")
+    );
+    let [old, new] = hosts.map(|it| it.output("list the files", &script));
+    let sums = [old?, new?];
+    Ok(sums[0] != sums[1] && sums.iter().all(|it| it.trim() != NO_FILES))
+}
+
 /// Prints the data's part of the plan. Returns the reasons why `new` cannot take it.
 pub(super) fn print_plan(
     inventory: &Inventory,
+    old: &mut Login,
     new: &mut Login,
     overwrites: bool,
 ) -> Result<Vec<String>, Failure> {
@@ -82,7 +108,7 @@ pub(super) fn print_plan(
         let has_content = words.next() == Some("1") && !store.is_volume;
         let free = words.next().and_then(|it| it.parse().ok()).unwrap_or(u64::MAX);
         let disk = disks.entry(words.collect::<Vec<_>>().join(" ")).or_insert((0, free));
-        let is_compared = has_content && !store.is_written;
+        let is_compared = has_content && !store.is_written && !differs(store, [old, new])?;
         disk.0 += if is_compared { 0 } else { store.bytes };
         let note = match (has_content, overwrites) {
             (false, _) => "",
@@ -90,7 +116,8 @@ pub(super) fn print_plan(
             (true, false) if is_compared => "exists there, and must be equal",
             (true, false) => {
                 problems.push(format!(
-                    "{} is not empty on {}; hint: -overwrite moves its content to the trash",
+                    "{} is not empty on {}; hint: -overwrite moves its content to the trash, and -skip \
+                     leaves the path out",
                     store.name, new.host
                 ));
                 "exists there"
@@ -160,12 +187,19 @@ pub(super) fn blockers(inventory: &Inventory, started: &[String]) -> Vec<String>
 pub(super) fn check_verified(inventory: &Inventory, leaves_volumes: bool) -> Result<(), Failure> {
     let paths = inventory.stores.iter().filter(|it| !it.is_volume).map(|it| &it.path);
     let paths = paths.chain(inventory.of_system_jobs.iter().filter(|_| !leaves_volumes));
-    let unverified: Vec<_> = paths.map(|it| format!("{} has not moved", it.display())).collect();
-    let changed = inventory.changed.iter().map(|(store, path)| {
+    let dropped = inventory
+        .dropped
+        .iter()
+        .map(|it| format!("{} has not moved, and now needs -path", it.display()));
+    let unverified: Vec<_> =
+        paths.map(|it| format!("{} has not moved", it.display())).chain(dropped).collect();
+    let changed = inventory.changed.iter().map(|(store, path, time)| {
         format!(
-            "{} has changed on the old host since it moved, at {}",
+            "{} has changed on the old host since it moved, last at {}; `find {} -newerct @{time}` \
+             there lists all changes",
             store.display(),
-            path.display()
+            path.display(),
+            ShellWord(&store.to_string_lossy())
         )
     });
     let hint = if unverified.is_empty() {

@@ -193,6 +193,9 @@ pub(crate) fn run(args: &Args, connection: &Connection) -> Outcome {
             .and_then(|()| settings.apply(&mut new.shell))
             .map_err(failed(&new.host))?;
     } else {
+        if let Some(from) = &source.node {
+            inventory::tie_jobs(&mut old, &args.choices.request(from, None))?;
+        }
         new = install(args, &mut old, new, &source, &settings)?;
     }
     hand_over(args, &mut new, &source, &broken)?;
@@ -248,7 +251,7 @@ fn check_data(
         failure
             .hint(format!("it runs stead {}; upgrade it first with `stead setup`", source.version))
     })?;
-    let mut problems = inventory::print_plan(&found, new, args.overwrite)?;
+    let mut problems = inventory::print_plan(&found, old, new, args.overwrite)?;
     inventory::print_left(&found);
     // The step of an earlier command may be filling those paths.
     problems.retain(|_| joined.is_none());

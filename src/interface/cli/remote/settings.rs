@@ -92,13 +92,16 @@ fn binds_own_address((path, value): &Setting) -> bool {
 /// Whether a copy of a setting would keep the host from following later changes. Those of `acme` are
 /// copied, because other settings are valid only with them.
 fn is_inherited((path, _): &Setting) -> bool {
-    is_in("ingress", path) && !is_in("ingress.acme", path) && stead_config::shared::is_shared(&path[1..])
+    is_in("ingress", path)
+        && !is_in("ingress.acme", path)
+        && stead_config::shared::is_shared(&path[1..])
 }
 
 /// Whether the cluster's `ingress` settings are those of `server`.
 fn is_source(server: &mut Login) -> bool {
     let Ok(report) = server.get_now(v1::ingress().read_as::<AccessReport>()) else { return false };
-    let is_named = |name: &str| name.rsplit_once('.').is_some_and(|it| it.0 == report.settings_source);
+    let is_named =
+        |name: &str| name.rsplit_once('.').is_some_and(|it| it.0 == report.settings_source);
     server.get_now(v1::agent()).is_ok_and(|it| is_named(&it.member.name))
 }
 
@@ -173,7 +176,11 @@ impl Transfer {
         if scope == Scope::Successor {
             plan.notes = interfaces::check(&mut plan.copied, server, host, shell)?;
         } else if let Some(setting) = interfaces::without_public_ports(&all, &own)
-            && interfaces::public_interface(&all, &interfaces::read(&server.host, &mut server.shell)?).is_none()
+            && interfaces::public_interface(
+                &all,
+                &interfaces::read(&server.host, &mut server.shell)?,
+            )
+            .is_none()
         {
             plan.copied.push(setting);
         }

@@ -36,8 +36,7 @@ use super::VERB;
 use crate::ClientConfig;
 
 /// Units that tasks may need while they stop.
-const NETWORK_UNITS: &str =
-    "network.target network-online.target nss-lookup.target tailscaled.service \
+const NETWORK_UNITS: &str = "network.target network-online.target nss-lookup.target tailscaled.service \
      netbird.service zerotier-one.service cni-dhcp.service";
 const WIREGUARD_DIR: &str = "/etc/wireguard";
 /// Types of file systems that store nothing on a disk of their own.

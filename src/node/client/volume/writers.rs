@@ -110,6 +110,12 @@ impl Writers {
         error.map_or(Ok(source.real), Err)
     }
 
+    /// Returns the real path of each recorded directory, with the job that had it last.
+    #[doc(hidden)]
+    pub fn directories(&self) -> Vec<(PathBuf, String)> {
+        self.0.records::<Record>(KIND).into_iter().map(|(dir, it)| (dir.into(), it.job)).collect()
+    }
+
     /// Like [`Self::escaped_by`], with the error for a mount.
     fn escape<'a>(&self, source: &'a HostSource) -> Option<(&'a Path, String)> {
         source.exits().find_map(|(dir, link, target)| {

@@ -194,7 +194,8 @@ impl Access {
     /// [`Self::follow`], which finds none if they equal the older files, as after `git revert`.
     pub fn resubmit(&mut self, project: &Project) {
         for site in &mut self.sites {
-            if let Some((old, service)) = site.submitted.take().zip(project.service(&site.service)) {
+            if let Some((old, service)) = site.submitted.take().zip(project.service(&site.service))
+            {
                 site.rules = rules::reverted(&site.rules, &old, &rules::of(project, service));
             }
         }
@@ -255,7 +256,10 @@ impl Access {
             site.submitted = today.map(|it| {
                 let last = it.submitted.as_ref().unwrap_or(&it.declared);
                 // A restore may bring the directory's files back too, and that is no edit.
-                then.map_or_else(|| rules::without_new_guards(&site.declared, last), |_| last.clone())
+                then.map_or_else(
+                    || rules::without_new_guards(&site.declared, last),
+                    |_| last.clone(),
+                )
             });
             site.former = today.iter().flat_map(|it| it.former.clone()).collect();
         }
@@ -339,7 +343,8 @@ impl Access {
     pub fn notes(&self) -> Vec<String> {
         let note = |site: &Site| {
             let mut keys = rules::differences(&site.declared, &site.rules);
-            let is_extra = |key: &&&String| rules::is_rule(key) && !site.declared.contains_key(**key);
+            let is_extra =
+                |key: &&&String| rules::is_rule(key) && !site.declared.contains_key(**key);
             if let Some(key) = keys.iter().find(is_extra) {
                 return Some(format!(
                     "`{}` keeps the route `{key}`, which its file lacks; an undo with -old-access removes it",

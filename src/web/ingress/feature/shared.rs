@@ -337,7 +337,8 @@ impl Ingress {
                 let servers = servers
                     .map(|it| it.strip_suffix(&format!(".{}", self.config.region)).unwrap_or(it));
                 let servers: Vec<&str> = servers.collect();
-                let earlier_hosts: BTreeSet<_> = nodes.chain(servers.iter().map(|it| (*it).to_owned())).collect();
+                let earlier_hosts: BTreeSet<_> =
+                    nodes.chain(servers.iter().map(|it| (*it).to_owned())).collect();
                 if offered.is_empty() && earlier_hosts.len() < 2 {
                     return Ok(());
                 }

@@ -154,7 +154,9 @@ impl Hosts {
                  if systemctl is-enabled stead; then systemctl start stead; fi"
             }
             Init::Systemd => {
-                self.with(number, |it| it.exec_init(&format!("bash {DIR}/systemd.sh {}", it.cgroup)));
+                self.with(number, |it| {
+                    it.exec_init(&format!("bash {DIR}/systemd.sh {}", it.cgroup))
+                });
                 "timeout 120 sh -c 'until systemctl is-active -q multi-user.target; do sleep 0.2; done'"
             }
         };
@@ -166,7 +168,8 @@ impl Hosts {
         if self.init == Init::Systemd {
             // The end of the host may kill the command.
             self.run(number, "systemctl exit");
-            let is_off = || if self.with(number, |it| it.is_on()) { Err("the host is on") } else { Ok(()) };
+            let is_off =
+                || if self.with(number, |it| it.is_on()) { Err("the host is on") } else { Ok(()) };
             within(START_TIMEOUT, is_off).unwrap();
             let agent = fs::read_to_string(self.on_disk(number, "/etc/wireguard/agent-at-stop"));
             assert_eq!(agent.unwrap(), "inactive\n", "the tunnel stops before the agent");

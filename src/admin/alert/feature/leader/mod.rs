@@ -22,6 +22,11 @@ use crate::config::Config;
 /// Does the work of the leader during one term.
 pub(super) async fn lead(cx: &Arc<Alerts>, store: &Store) {
     let stop = cx.tasks.stop_token();
+    tokio::join!(stop.run_until_cancelled(key::log(store)), follow_config(cx, store));
+}
+
+async fn follow_config(cx: &Arc<Alerts>, store: &Store) {
+    let stop = cx.tasks.stop_token();
     while !stop.is_cancelled() {
         let changes = config_changes(store);
         match read_config(store) {

@@ -144,7 +144,9 @@ async fn bootstrap_requires_root() {
     let bootstrap = async |token| fixture.send(token, "PUT", "/v1/acl/bootstrap", json!({})).await;
     let reply = bootstrap("").await;
     assert_eq!(reply.status.as_u16(), 403);
-    assert!(reply.text.starts_with("Permission denied") && reply.text.contains("as root on a server"));
+    assert!(
+        reply.text.starts_with("Permission denied") && reply.text.contains("as root on a server")
+    );
     let created = secret(&bootstrap(&fixture.root).await);
     assert_eq!(fixture.get(&created, "/v1/acl/tokens").await.0, 200);
     let again = bootstrap(&fixture.root).await;

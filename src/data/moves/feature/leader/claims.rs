@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use stead_model::NodeId;
 use stead_model::host_volume::{HostVolume, VolumeState};
 use stead_model::volume_claim::{VolumeClaim, VolumeClaims};
+use stead_model::{Node, NodeId};
 use stead_state::host_volumes::record_key;
 use stead_state::records::{RECORD_TABLE, Record};
 use stead_state::volume_claims::{VOLUME_CLAIMS_TABLE, volume_claims_key};
@@ -95,6 +95,43 @@ pub(crate) fn changes(state: &State, journal: &Journal, placement: Placement) ->
     rows.into_iter().filter_map(put).collect()
 }
 
+/// Returns the writes that keep these instances on `node` until a move takes them.
+pub(super) fn ties(state: &State, instances: &[Instance], node: &Node) -> Vec<Operation> {
+    let tie = |own: &[Instance]| {
+        let key = volume_claims_key(&own[0].job);
+        let stored = state.record::<Row>(&key[Row::PREFIX.len()..]);
+        let (index, mut row) = stored.map(|it| (it.modify_index, it.value.0)).unwrap_or_default();
+        for instance in own {
+            row.claims.retain(|it| !is_claim_of(instance, it));
+            row.claims.push(claim_of(instance, node.id.clone(), node.name.clone()));
+        }
+        Operation::PutRow {
+            table: VOLUME_CLAIMS_TABLE,
+            key,
+            row: json!(row),
+            check_index: Some(index),
+        }
+    };
+    instances.chunk_by(|one, other| one.job == other.job).map(tie).collect()
+}
+
+fn is_claim_of(instance: &Instance, claim: &VolumeClaim) -> bool {
+    claim.volume == VolumeClaim::MOVED
+        && claim.group == instance.group
+        && claim.instance == instance.index
+}
+
+fn claim_of(instance: &Instance, node_id: NodeId, node_name: String) -> VolumeClaim {
+    VolumeClaim {
+        volume: VolumeClaim::MOVED.to_owned(),
+        group: instance.group.clone(),
+        instance: instance.index,
+        node_id,
+        node_name,
+        ..VolumeClaim::default()
+    }
+}
+
 fn is_moved(journal: &Journal, claim: &VolumeClaim) -> bool {
     let mut volumes = journal.items.iter().filter_map(Item::volume);
     claim.node_id == journal.source
@@ -107,11 +144,7 @@ fn is_moved(journal: &Journal, claim: &VolumeClaim) -> bool {
 
 /// Sets or removes the move's claim for one instance.
 fn direct(row: &mut VolumeClaims, journal: &Journal, instance: &Instance, placement: Placement) {
-    let is_own = |claim: &VolumeClaim| {
-        claim.volume == VolumeClaim::MOVED
-            && claim.group == instance.group
-            && claim.instance == instance.index
-    };
+    let is_own = |claim: &VolumeClaim| is_claim_of(instance, claim);
     let at = row.claims.iter().position(is_own);
     let is_blocked = at.is_some_and(|at| row.claims[at].node_id.is_empty());
     let (node_id, node_name) = match placement {
@@ -127,14 +160,7 @@ fn direct(row: &mut VolumeClaims, journal: &Journal, instance: &Instance, placem
             return row.claims.retain(|it| !is_own(it));
         }
     };
-    let claim = VolumeClaim {
-        volume: VolumeClaim::MOVED.to_owned(),
-        group: instance.group.clone(),
-        instance: instance.index,
-        node_id,
-        node_name,
-        ..VolumeClaim::default()
-    };
+    let claim = claim_of(instance, node_id, node_name);
     match at {
         Some(at) => row.claims[at] = claim,
         None => row.claims.push(claim),

@@ -86,7 +86,12 @@ impl Survey {
 
     /// Returns the path of `inner` within `outer`, if it is there.
     pub(super) fn offset(&self, inner: usize, outer: usize) -> Option<&Path> {
-        let offset = self.real(inner)?.strip_prefix(self.real(outer)?).ok();
+        self.offset_of(self.real(inner)?, outer)
+    }
+
+    /// Like [`Self::offset`], for any path without symlinks.
+    pub(super) fn offset_of<'a>(&self, path: &'a Path, outer: usize) -> Option<&'a Path> {
+        let offset = path.strip_prefix(self.real(outer)?).ok();
         offset.filter(|it| !self.items[outer].cuts.iter().any(|cut| it.starts_with(cut)))
     }
 

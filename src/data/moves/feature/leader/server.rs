@@ -16,7 +16,7 @@ use stead_sys::text::excerpt;
 use stead_view::server_move::{Inventory, ServerImage, ServerMove};
 
 use super::remote::Remote;
-use super::{layers, plan};
+use super::{claims, layers, plan};
 use crate::feature::Moves;
 use crate::feature::journal::Journal;
 
@@ -31,6 +31,8 @@ pub(crate) struct Record {
     pub added: BTreeSet<PathBuf>,
     pub skipped: BTreeSet<PathBuf>,
     pub seals: Vec<Seal>,
+    /// The real paths that were to move. `None` until the move has begun.
+    pub planned: Option<BTreeSet<PathBuf>>,
     /// As in the [`Inventory`] at the start.
     left: BTreeSet<String>,
     broken: BTreeSet<String>,
@@ -59,6 +61,11 @@ fn path(source: &NodeId) -> String {
 }
 
 impl Record {
+    /// Whether the owner has left out `path` or one of its parents.
+    pub(crate) fn is_skipped(&self, path: &Path) -> bool {
+        self.skipped.iter().any(|it| path.starts_with(it))
+    }
+
     pub(crate) fn between(
         store: &Store,
         source: &NodeId,
@@ -115,8 +122,9 @@ pub(crate) async fn inventory(
     found.left.append(&mut record.left);
     found.left.extend(record.skipped.iter().map(|it| it.display().to_string()));
     found.broken.append(&mut record.broken);
-    let is_skipped = |path: &Path| record.skipped.iter().any(|it| path.starts_with(it));
-    let seals: Vec<&Seal> = record.seals.iter().filter(|it| !is_skipped(&it.path)).collect();
+    // A store may have moved although its parent is left out.
+    let seals: Vec<&Seal> =
+        record.seals.iter().filter(|it| !record.skipped.contains(&it.path)).collect();
     let tree = |seal: &&Seal| {
         let within = record.skipped.iter().filter_map(|it| it.strip_prefix(&seal.path).ok());
         (seal.path.clone(), seal.cuts.iter().cloned().chain(within.map(Path::to_owned)).collect())
@@ -129,21 +137,38 @@ pub(crate) async fn inventory(
                 .insert(format!("{} does not exist, so -skip has no effect", path.display()));
         }
     }
+    for path in std::mem::take(&mut found.dropped) {
+        if source.has(&path).await? {
+            found.dropped.insert(path);
+        }
+    }
     let (_, summaries) = source.scan(seals.iter().map(tree).collect()).await?;
     for (seal, summary) in seals.into_iter().zip(summaries) {
         let (time, path) = summary.changed;
-        found.changed.extend((time > seal.time).then(|| (seal.path.clone(), path)));
+        found.changed.extend(
+            (time > seal.time).then(|| (seal.path.clone(), path, seal.time / 1_000_000_000)),
+        );
     }
     Ok(found)
 }
 
-/// `PUT moves/server`: stores the record.
+/// `PUT moves/server`: ties the jobs to their files, because the scheduler could otherwise start them on
+/// the new node without those. Stores the record if that node has joined.
 pub(crate) async fn begin(cx: &Moves, store: &Store, request: &ServerMove) -> NodeApiResult<()> {
     let _lock = cx.requests.lock().await;
     let mut record = Record::requested(store, request)?;
-    let (left, broken) = plan::outlook(cx, store, request, &record).await?;
-    record.left.extend(left);
-    record.broken.extend(broken);
+    let outlook = plan::outlook(cx, store, request, &record).await?;
+    claims::check(&store.0.state())?;
+    let ties = claims::ties(&store.0.state(), &outlook.untied, &outlook.node);
+    for change in ties {
+        store.0.propose(change).await?;
+    }
+    if request.to.is_empty() {
+        return Ok(());
+    }
+    record.left.extend(outlook.inventory.left);
+    record.broken.extend(outlook.inventory.broken);
+    record.planned.get_or_insert_default().extend(outlook.paths);
     // The destination's own notes describe data that is about to be replaced.
     store.delete(&path(&record.target)).await?;
     store.put(&path(&request.from.as_str().into()), &record).await

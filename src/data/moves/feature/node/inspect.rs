@@ -79,6 +79,27 @@ impl Inspector {
         paths::work_parent(real, &self.client.settings().state_dir.canonicalize()?, &self.writable)
     }
 
+    /// Serves [`crate::feature::protocol::Action::ListWritten`].
+    pub(crate) async fn written(&self) -> Vec<(PathBuf, String)> {
+        let mut found = Vec::new();
+        for (path, job) in self.client.writers().directories() {
+            let (own, dir) = (Arc::clone(&self.own), path.clone());
+            let has_data = move || {
+                let is_local = !is_system(&dir)
+                    && own.iter().all(|it| !dir.starts_with(it))
+                    && !is_on_network_share(&dir);
+                Ok(is_local && !stead_transfer::is_empty(&dir)?)
+            };
+            if with_timeout(has_data)
+                .await
+                .unwrap_or_else(|it| it.kind() != io::ErrorKind::NotFound)
+            {
+                found.push((path, job));
+            }
+        }
+        found
+    }
+
     /// Inspects an item on the source. `volumes` are the node's.
     pub(crate) async fn source(&self, item: &Item, volumes: &[DynamicVolume]) -> Found {
         let Some(wanted) = item.volume() else {

@@ -126,15 +126,13 @@ impl Local<'_> {
             Action::Scan(trees) => {
                 json!(blocking(move || scan::all(&trees)).await.map_err(internal)?)
             }
+            Action::ListWritten => json!(Inspector::new(self.cx, &[]).await?.written().await),
             Action::Image(query) => json!(stored_image(&self.cx.updates, query).await?),
             Action::Send(items) => json!(self.send(&items).await?),
             Action::Receive { items, sizes, overwrite, no_trash } => {
                 let _lock = self.begin().await?;
-                let content = match (overwrite, no_trash) {
-                    (false, _) => Content::Refuse,
-                    (true, false) => Content::Trash,
-                    (true, true) => Content::Delete,
-                };
+                let replaced = if no_trash { Content::Delete } else { Content::Trash };
+                let content = if overwrite { replaced } else { Content::Refuse };
                 json!(self.receive(items, sizes, content).await?)
             }
             Action::Hold(items) => {

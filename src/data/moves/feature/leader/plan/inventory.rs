@@ -1,23 +1,24 @@
 //! Describes everything that a move of the whole server would take from a node, and what it would not.
 
-use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use stead_backup::feature::node::directory_targets;
+use stead_backup::feature::node::{directory_targets, trash};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_inventory::Kind as StoreKind;
-use stead_model::{JobStatus, port_binding};
+use stead_model::{Job, JobStatus, JobType, Node, port_binding, project};
 use stead_view::MoveRequest;
 use stead_view::server_move::{self as view, Inventory, ServerMove};
 
 use super::source::{self, Surveyed};
 use crate::feature::Moves;
+use crate::feature::journal::Instance;
 use crate::feature::leader::jobs;
 use crate::feature::leader::remote::Remote;
 use crate::feature::leader::selection::{Survey, User};
 use crate::feature::leader::server::Record;
-use crate::feature::protocol::Found;
+use crate::feature::protocol::{Action, Found};
 
 async fn survey(
     cx: &Moves,
@@ -55,24 +56,59 @@ async fn survey(
             found.unconfined.extend(would_start.then(|| id.to_string()));
         }
     }
-    let moves = |path: &Path| {
-        let mut paths = survey.roots().filter_map(|it| survey.real(it));
-        paths.any(|it| path.starts_with(it)) || record.seals.iter().any(|it| it.covers(path))
-    };
+    let moves = |path: &Path| moves(survey, record, path);
+    let is_dropped = |it: &&PathBuf| !moves(it) && !record.is_skipped(it);
+    found.dropped = record.planned.iter().flatten().filter(is_dropped).cloned().collect();
+    // Later, the trash also has the old copies of the volumes that have moved.
+    if record.planned.is_none() {
+        let mut entries = trash(&cx.backups, &surveyed.node).await?;
+        entries.retain(|it| !it.is_snapshot);
+        let text = "the trash; first restore any entry of `stead trash list` that you need";
+        found.left.extend(entries.first().map(|_| text.to_owned()));
+    }
     for path in directory_targets(&cx.backups)?.iter().filter(|it| !moves(it.as_ref())) {
         found.left.insert(format!("the backups in {path}, unless the new host mounts their disk"));
     }
     Ok((surveyed, found))
 }
 
-/// Returns [`Inventory::left`] and [`Inventory::broken`].
+/// Whether the real `path` is going to move, or has.
+fn moves(survey: &Survey, record: &Record, path: &Path) -> bool {
+    survey.roots().any(|it| survey.offset_of(path, it).is_some())
+        || record.seals.iter().any(|it| it.covers(path))
+}
+
+/// The state of a node at the start of its move.
+pub(crate) struct Outlook {
+    pub node: Arc<Node>,
+    /// Without its stores.
+    pub inventory: Inventory,
+    /// The real paths that move, apart from dynamic volumes.
+    pub paths: Vec<PathBuf>,
+    /// The instances that need files of the node, and that nothing keeps there.
+    pub untied: Vec<Instance>,
+}
+
 pub(crate) async fn outlook(
     cx: &Moves,
     store: &Store,
     request: &ServerMove,
     record: &Record,
-) -> NodeApiResult<(BTreeSet<String>, BTreeSet<String>)> {
-    survey(cx, store, request, record).await.map(|(_, it)| (it.left, it.broken))
+) -> NodeApiResult<Outlook> {
+    let (Surveyed { node, survey, .. }, inventory) = survey(cx, store, request, record).await?;
+    let (state, is_path) = (store.0.state(), |item: &usize| survey.item(*item).is_whole);
+    let may_start = |job: &Arc<Job>| {
+        !job.stop && !project::is_project(job) && (job.kind == JobType::Service || job.is_parent())
+    };
+    let is_untied = |it: &&User| {
+        !it.is_system
+            && !it.instance.is_tied
+            && (it.is_unconfined || it.uses.iter().any(|used| is_path(&used.item)))
+            && state.job(&it.instance.job).is_some_and(may_start)
+    };
+    let untied = survey.users().iter().filter(is_untied).map(|it| it.instance.clone()).collect();
+    let paths = survey.roots().filter(is_path).filter_map(|it| survey.real(it)).map(Path::to_owned);
+    Ok(Outlook { node, inventory, paths: paths.collect(), untied })
 }
 
 pub(crate) async fn inventory(
@@ -83,7 +119,7 @@ pub(crate) async fn inventory(
 ) -> NodeApiResult<Inventory> {
     let (Surveyed { node, survey, found: states, .. }, mut found) =
         survey(cx, store, request, record).await?;
-    for path in &record.added {
+    for path in &request.added {
         let index = (0..states.len()).find(|it| survey.item(*it).path == *path);
         let reason = match index.map(|it| &states[it]) {
             Some(Found::Missing) => "it does not exist",
@@ -107,6 +143,7 @@ pub(crate) async fn inventory(
         found.stores.push(view::Store {
             name: item.name.clone(),
             path: item.path.clone(),
+            cuts: item.cuts.clone(),
             jobs: survey
                 .users()
                 .iter()
@@ -118,14 +155,23 @@ pub(crate) async fn inventory(
             is_volume: item.volume().is_some(),
         });
     }
-    let (_, summaries) = Remote { cx, store, node: &node.id, move_id: "" }.scan(trees).await?;
+    let source = Remote { cx, store, node: &node.id, move_id: "" };
+    for (path, job) in source.call::<Vec<(PathBuf, String)>>(Action::ListWritten).await? {
+        if !moves(&survey, record, &path)
+            && !record.is_skipped(&path)
+            && !found.of_system_jobs.contains(&path)
+        {
+            let (path, job) = (path.display(), if job.is_empty() { "a job" } else { &job });
+            found.left.insert(format!("{path}, which {job} has written earlier; -path moves it"));
+        }
+    }
+    let (_, summaries) = source.scan(trees).await?;
     measured.into_iter().zip(summaries).for_each(|(at, it)| found.stores[at].bytes = it.bytes);
     Ok(found)
 }
 
 /// Adds the consequences of the paths that the owner has named.
 fn check_choices(survey: &Survey, states: &[Found], record: &Record, found: &mut Inventory) {
-    let is_skipped = |path: &Path| record.skipped.iter().any(|it| path.starts_with(it));
     for (user, index) in
         survey.users().iter().flat_map(|it| it.mounted.iter().map(move |at| (it, *at)))
     {
@@ -143,8 +189,8 @@ fn check_choices(survey: &Survey, states: &[Found], record: &Record, found: &mut
         } else if user.is_system {
             found
                 .of_system_jobs
-                .extend((writes && !is_skipped(&item.path)).then(|| item.path.clone()));
-        } else if is_skipped(&item.path) && survey.real(index).is_none() {
+                .extend((writes && !record.is_skipped(&item.path)).then(|| item.path.clone()));
+        } else if record.is_skipped(&item.path) && survey.real(index).is_none() {
             found.needed.insert(item.path.clone());
         }
     }

@@ -25,7 +25,13 @@ pub(crate) fn following(items: &[Item], here: &[TrashEntry], there: &[TrashEntry
             .any(|it| it.is_snapshot && it.operation == entry.operation && it.name == entry.name)
     };
     let follow = |entry: &TrashEntry| {
-        let path: PathBuf = items.iter().filter(|item| item.is_written).find_map(|item| {
+        // No task writes the data of an app that is down.
+        let has_data = |item: &&Item| {
+            let is_cut =
+                item.cuts_below(&item.path).any(|it| Path::new(&entry.host_path).starts_with(it));
+            item.is_written || (item.is_whole && !is_cut)
+        };
+        let path: PathBuf = items.iter().filter(has_data).find_map(|item| {
             // Its `path` may be that behind a symlink, which moves too.
             if item.kind == Kind::HostPath && Path::new(&entry.host_path).starts_with(&item.name) {
                 return Some(PathBuf::from(&entry.host_path));

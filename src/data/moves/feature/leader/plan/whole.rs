@@ -61,8 +61,7 @@ impl<'a> Whole<'a> {
     /// Whether the destination must provide a path that is not local data.
     pub(super) fn needs(&self, used: &Use, user: &User, items: &[Item]) -> bool {
         let path = &items[used.item].path;
-        (user.mounted.contains(&used.item) || used.writes)
-            && !self.record.skipped.iter().any(|it| path.starts_with(it))
+        (user.mounted.contains(&used.item) || used.writes) && !self.record.is_skipped(path)
     }
 
     /// Adds the data without a user, the apps' directories and the owner's paths, and marks the items.
@@ -158,6 +157,13 @@ impl<'a> Whole<'a> {
                 self.left
                     .insert(format!("{name}, unless you first stop the system job that uses it"));
                 kept.extend(written.contains(&index).then(|| real.clone()));
+            }
+        }
+        for (item, found) in items.iter().zip(found) {
+            let is_directory = matches!(found, Found::Data(it) if !it.is_file && !it.is_empty);
+            if is_directory && !item.is_whole && is_host_file(&item.path) {
+                self.left
+                    .insert(format!("{}, a directory of the system; -path moves it", item.name));
             }
         }
         for (index, item) in items.iter().enumerate().filter(|it| it.1.is_whole) {
