@@ -68,7 +68,15 @@ pub(crate) async fn draft(
 
     if !undo.has_old_access {
         let wanted = stead_plan::access::narrowed(&today.job, &draft.version.job);
+        let then = if history.is_project {
+            stead_project::access::job_of(record, number)?
+        } else {
+            Some(draft.version.job.clone())
+        };
         stead_plan::access::keep(&wanted, &mut draft.version.job);
+        draft
+            .notes
+            .extend(then.and_then(|it| stead_plan::access::describe_kept(&draft.version.job, &it)));
         draft.version.keeps_access = true;
         draft.preview.lines.retain(|it| it.subject != Subject::Login);
     }

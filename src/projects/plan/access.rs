@@ -21,6 +21,12 @@ use crate::service::Service;
 /// Gives an older job today's access settings. A service that is gone today returns without open
 /// routes and public ports, but keeps the host's network if it had that.
 pub fn keep(today: &Job, job: &mut Job) {
+    keep_ports(today, job);
+    keep_routes(today, job);
+}
+
+/// Like [`keep`], without the routes.
+pub fn keep_ports(today: &Job, job: &mut Job) {
     let old = job.clone();
     for (group, before) in job.task_groups.iter_mut().zip(&old.task_groups) {
         let current = ports::group_in(today, &old, before);
@@ -54,7 +60,6 @@ pub fn keep(today: &Job, job: &mut Job) {
             }
         }
     }
-    keep_routes(today, job);
 }
 
 fn keep_port(today: Option<&TaskGroup>, port: &mut Port) {
@@ -191,6 +196,24 @@ pub fn keep_definition(today: &Definition, old: &mut Definition) {
     };
     let domains = today.domains.iter().filter_map(|it| it.parse::<Domain>().ok());
     let domains = domains.map(|it| Domain { service: former(&it.service), ..it });
+    // The older code may listen on another port. With the same code, the owner has chosen today's.
+    let has_other_code = |name: &str| {
+        let Some((now, then)) = &jobs else { return false };
+        let was = Service::all(then).find(|it| it.task.name == name);
+        was.zip(was.and_then(|it| it.find_in(now))).is_some_and(|(was, is)| {
+            was.task.env != is.task.env
+                || ["args", "entrypoint"].iter().any(|it| was.option(it) != is.option(it))
+                || was.image() != is.image()
+        })
+    };
+    let domains = domains.map(|new| {
+        let mut all = before.domains.iter().filter_map(|it| it.parse::<Domain>().ok());
+        let same = all.find(|it| it.service == new.service && it.host == new.host);
+        Domain {
+            port: same.filter(|it| has_other_code(&it.service)).map_or(new.port, |it| it.port),
+            ..new
+        }
+    });
     let exists = |it: &Domain| {
         project.service(&it.service).is_some() || project.disabled_services.contains(&it.service)
     };
@@ -235,13 +258,19 @@ pub fn narrowed(today: &Job, then: &Job) -> Job {
     job
 }
 
-/// Whether `new` has a restriction or a password that a return to `old` would take away.
-pub fn has_new_checks(old: &Job, new: &Job) -> bool {
+/// Whether a route of `new` has a restriction or a password that a return to `old` would take away.
+pub fn has_new_route_checks(old: &Job, new: &Job) -> bool {
     let passwords = |job: &Job| -> BTreeSet<String> {
         let tags = job.task_groups.iter().flat_map(routed).flat_map(access_tags);
         tags.filter(|it| rule(it).0.to_ascii_lowercase().ends_with("auth.users")).collect()
     };
-    let ([then, now], mut groups) = ([old, new].map(passwords), old.task_groups.iter());
+    let [then, now] = [old, new].map(passwords);
+    openings(new, old).iter().any(|it| it.lost.is_some())
+        || !now.is_empty() && !then.is_subset(&now)
+}
+
+/// Like [`has_new_route_checks`], also for ports.
+pub fn has_new_checks(old: &Job, new: &Job) -> bool {
     // Such a port has only passed to another service.
     let is_kept = |port: &Port| {
         let mut all = new.task_groups.iter().flat_map(ports::of);
@@ -252,9 +281,23 @@ pub fn has_new_checks(old: &Job, new: &Job) -> bool {
         let today = ports::group_in(new, old, group);
         today.is_some() && ports::of(group).any(|it| ports::is_wider(today, it) && !is_kept(it))
     };
-    openings(new, old).iter().any(|it| it.lost.is_some())
-        || !now.is_empty() && !then.is_subset(&now)
-        || groups.any(has_wider_port)
+    has_new_route_checks(old, new) || old.task_groups.iter().any(has_wider_port)
+}
+
+/// Names the addresses at which the `undone` job admits fewer clients than it did `then`.
+pub fn describe_kept(undone: &Job, then: &Job) -> Option<String> {
+    const MAX_NAMED: usize = 5;
+    let hosts = |job| -> BTreeSet<String> {
+        Options::of_job(job).domains.into_iter().map(|it| it.host).collect()
+    };
+    let closed = |address: &String| format!("{address} is still not served");
+    let mut all: BTreeSet<String> = hosts(then).difference(&hosts(undone)).map(closed).collect();
+    all.extend(openings(undone, then).iter().map(|it| match &it.lost {
+        Some(check) => format!("{} keeps today's {check}", it.address),
+        None => closed(&it.address),
+    }));
+    let named: Vec<String> = all.into_iter().take(MAX_NAMED).collect();
+    (!named.is_empty()).then(|| format!("{}; -old-access takes that back too", named.join(", ")))
 }
 
 /// Whether `new` has a restriction that `old` lacks, and admits nobody else.

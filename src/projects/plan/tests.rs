@@ -255,3 +255,16 @@ fn a_port_that_passes_to_a_proxy_is_no_new_restriction() {
     new.task_groups.extend(job("proxy", "ports: ['80:80']", &[]).group("proxy").cloned());
     assert!(!has_new_checks(&old, &new));
 }
+
+#[test]
+fn a_domain_returns_to_the_port_of_older_code_only() {
+    for (keys, expected) in [("image: 'app:3'", "web:3000=a.test"), ("", "web:8080=a.test")] {
+        let mut old = definition("web", "", &["a.test"]);
+        let today = Definition {
+            domains: vec!["web:8080=a.test".to_owned()],
+            ..definition("web", keys, &[])
+        };
+        keep_definition(&today, &mut old);
+        assert_eq!(old.domains, [expected]);
+    }
+}

@@ -8,6 +8,7 @@ use stead_compose::record::{Definition, Edit, Source};
 use stead_compose::{Project, stored};
 use stead_feature::fail;
 use stead_http::node_api::NodeApiResult;
+use stead_model::Job;
 use stead_plan::version::Version;
 use stead_server::gate::Gate;
 use stead_sys::error::ErrorKind;
@@ -35,18 +36,34 @@ pub(crate) fn returning(
 }
 
 /// Gives an `old` version `today`'s domains, ports and rules. With `narrows`, it keeps the restrictions
-/// that `today` lacks.
+/// that `today` lacks, and its own routes unless `today` restricts one.
 pub fn keep(today: &Version, old: &mut Version, narrows: bool) {
     let wanted = narrows.then(|| stead_plan::access::narrowed(&today.job, &old.job));
-    stead_plan::access::keep(wanted.as_ref().unwrap_or(&today.job), &mut old.job);
+    let wanted = wanted.as_ref().unwrap_or(&today.job);
+    let has_own_routes = narrows && !stead_plan::access::has_new_route_checks(&old.job, &today.job);
+    stead_plan::access::keep_ports(wanted, &mut old.job);
+    if !has_own_routes {
+        stead_plan::access::keep_routes(wanted, &mut old.job);
+    }
     let Some((now, definition)) = today.definition.as_ref().zip(old.definition.as_mut()) else {
         return;
     };
     let name = today.job.id.as_str();
     let then = narrows.then(|| old.access.clone().unwrap_or_else(|| declared(name, definition)));
-    stead_plan::access::keep_definition(now, definition);
+    let domains = if has_own_routes { &definition.domains } else { &now.domains }.clone();
+    stead_plan::access::keep_definition(&Definition { domains, ..now.clone() }, definition);
     let record = today.access.clone().unwrap_or_else(|| declared(name, now));
     old.access = returning(&record, name, definition, then.as_ref());
+    if let Some((access, then)) = old.access.as_mut().zip(then).filter(|_| has_own_routes) {
+        access.take_routes(&then);
+    }
+}
+
+/// Returns a job with the routes that a version had, if those are the routes of its files.
+pub fn job_of(record: &Record, number: u64) -> NodeApiResult<Option<Job>> {
+    let entry = record.entry(number)?;
+    let (definition, differs) = (record.definition(entry)?, record.access_of(entry)?.differs());
+    Ok(cpu_bound(|| stored::draft(&record.key.id, &definition)).filter(|_| !differs))
 }
 
 #[doc(hidden)]
@@ -106,6 +123,8 @@ pub(crate) fn settle(
             let mut today = record.access()?;
             if matches!(edit.source, Some(Source::Git { .. } | Source::Directory { .. })) {
                 today.resubmit(project);
+            } else if !edit.set_files.0.is_empty() {
+                today.resubmit_stored(project);
             }
             if edit.domains.is_none() {
                 today.follow_renames(project, definition);

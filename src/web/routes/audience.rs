@@ -20,6 +20,8 @@ use crate::tags::{Kind, Priority, Router, Tags, Target};
 
 /// Maximum number of routes, and of addresses, that are compared.
 const MAX_COMPARED: usize = 500;
+/// Its people pass every login.
+const ADMIN_POLICY: &str = "stead-admin";
 /// Parts of the usual names of middlewares that admit every client.
 const HARMLESS: [&str; 8] =
     ["compress", "cors", "gzip", "header", "hsts", "limit", "redirect", "strip"];
@@ -48,8 +50,10 @@ impl Check {
     fn is_kept_by(&self, new: &Self) -> bool {
         match (self, new) {
             (Self::Login(old), Self::Login(new)) if new.is_empty() => old.is_empty(),
-            (Self::Login(old), Self::Login(new))
-            | (Self::EntryPoints(old), Self::EntryPoints(new)) => {
+            (Self::Login(old), Self::Login(new)) => {
+                new.iter().all(|it| it == ADMIN_POLICY || old.contains(it))
+            }
+            (Self::EntryPoints(old), Self::EntryPoints(new)) => {
                 new.iter().all(|it| old.contains(it))
             }
             (Self::Addresses(old), Self::Addresses(new)) => {

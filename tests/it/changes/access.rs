@@ -43,6 +43,11 @@ fn a_reverted_file_closes_the_route_that_an_undo_has_kept() {
 }
 
 #[test]
+fn going_back_returns_a_working_route_or_names_it() {
+    run("access", "routes");
+}
+
+#[test]
 fn only_a_restore_reads_the_record_of_a_deleted_app() {
     run("access", "deleted");
 }

@@ -149,6 +149,27 @@ reverted() {
   gets 200 one p.internal
 }
 
+routes() {
+  site web
+  password p.internal one
+  edit '.services.web.ports = [{target: 80, published: 8080, "x-stead-public": true}]'
+  compose up -domain web:80=demo.internal
+  site web
+  edit '.services.web.command = ["false"]'
+  exits 1 'previous version was restored' compose up -yes
+  gets 200 one p.internal
+  shows 'port 8080 \(private\)'
+
+  site web
+  edit '.services.web.command[2] += " -p 81"'
+  compose up -yes -domain web:81=demo.internal
+  stead undo -yes demo
+  gets 200 stranger demo.internal
+  stead app domain -yes -remove demo.internal demo
+  stead app env demo A=1
+  exits 0 'demo.internal is still not served.*-old-access' stead undo -dry-run -keep-data -to 1 demo
+}
+
 deleted() {
   site web
   compose up -domain web=demo.internal

@@ -193,10 +193,21 @@ impl Access {
     /// Takes the edits in the owner's directory or repository since the app went back. Call it before
     /// [`Self::follow`], which finds none if they equal the older files, as after `git revert`.
     pub fn resubmit(&mut self, project: &Project) {
+        self.take_edits(project, |_, wanted| wanted.clone());
+    }
+
+    /// Like [`Self::resubmit`] for a stored file. The owner may have edited the one that came back, so
+    /// only its restrictions count.
+    pub fn resubmit_stored(&mut self, project: &Project) {
+        self.take_edits(project, rules::restricted);
+    }
+
+    fn take_edits(&mut self, project: &Project, select: fn(&Rules, &Rules) -> Rules) {
         for site in &mut self.sites {
             if let Some((old, service)) = site.submitted.take().zip(project.service(&site.service))
             {
-                site.rules = rules::reverted(&site.rules, &old, &rules::of(project, service));
+                let wanted = rules::edited(&site.rules, &old, &rules::of(project, service));
+                site.rules = select(&site.rules, &wanted);
             }
         }
     }
@@ -285,6 +296,15 @@ impl Access {
         }
         sites.retain(|it| !it.is_gone || !it.former.is_empty() || it.rules != it.declared);
         Self { sites, has_default_login: self.has_default_login, is_forgotten: false }
+    }
+
+    /// Takes all rules but those of ports from `other`.
+    pub fn take_routes(&mut self, other: &Self) {
+        for site in &mut self.sites {
+            let Some(old) = other.named(&site.service) else { continue };
+            site.rules.retain(|key, _| rules::is_port(key));
+            site.rules.extend(old.rules.clone().into_iter().filter(|it| !rules::is_port(&it.0)));
+        }
     }
 
     /// Turns a login on or off. Returns false if there is no such service.

@@ -114,15 +114,21 @@ pub(super) fn edited(effect: &Rules, old: &Rules, new: &Rules) -> Rules {
     rules
 }
 
-/// Like [`edited`], but no older password returns, because no plan would name that.
-pub(super) fn reverted(effect: &Rules, old: &Rules, new: &Rules) -> Rules {
-    let is_password = |key: &str| key.to_ascii_lowercase().ends_with("auth.users");
-    let mut rules = edited(effect, old, new);
-    for (key, value) in rules.iter_mut().filter(|it| is_password(it.0)) {
-        let Some(today) = effect.get(key) else { return effect.clone() };
-        value.clone_from(today);
+/// Like [`narrowed`], and also removes the users that `wanted` has dropped from a list of passwords.
+pub(super) fn restricted(effect: &Rules, wanted: &Rules) -> Rules {
+    let mut rules = narrowed(effect, wanted);
+    let lists = rules.iter_mut().filter(|it| it.0.to_ascii_lowercase().ends_with("auth.users"));
+    for (key, users) in lists {
+        let is_known = |user: &str| users.split(',').any(|it| it.trim() == user.trim());
+        if let Some(fewer) = wanted.get(key).filter(|it| it.split(',').all(is_known)) {
+            users.clone_from(fewer);
+        }
     }
     rules
+}
+
+pub(super) fn is_port(key: &str) -> bool {
+    key.starts_with(PORT_PREFIX)
 }
 
 /// Returns `rules` without the restrictions that `other` lacks.

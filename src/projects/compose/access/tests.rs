@@ -89,6 +89,7 @@ fn only_an_undo_brings_back_a_restriction() {
     for (then, today, key) in [
         ("ingress.private: 'true'".to_owned(), String::new(), "ingress.private"),
         ("ingress.login: family".into(), "ingress.login: 'true'".into(), LOGIN_LABEL),
+        ("ingress.login: stead-admin".into(), "ingress.login: family".into(), LOGIN_LABEL),
         (format!("{LIST}: sso@file"), String::new(), LIST),
         (format!("{LIST}: lan, {list}: 10.0.0.0/8"), String::new(), list),
         (
@@ -133,7 +134,7 @@ fn resubmitted(mut access: Access, project: &Project) -> Access {
 }
 
 #[test]
-fn a_revert_in_the_source_is_an_edit_but_returns_no_password() {
+fn a_revert_in_the_source_is_an_edit() {
     let api = "traefik.http.routers.api.rule";
     let old = routed(&format!("{LIST}: auth, {AUTH}: 'a:old'"));
     let new = routed(&format!("{LIST}: auth, {AUTH}: 'a:new', {api}: 'Host(`api.test`)'"));
@@ -142,7 +143,7 @@ fn a_revert_in_the_source_is_an_edit_but_returns_no_password() {
     assert!(back.notes()[0].contains(api));
     assert_eq!(rule(&resubmitted(back.clone(), &new), "web", api), "Host(`api.test`)");
     let reverted = resubmitted(back, &old);
-    assert_eq!([api, AUTH].map(|it| rule(&reverted, "web", it)), ["", "a:new"]);
+    assert_eq!([api, AUTH].map(|it| rule(&reverted, "web", it)), ["", "a:old"]);
 }
 
 #[test]
@@ -162,5 +163,21 @@ fn a_domain_does_not_follow_to_a_service_with_other_data() {
         let new = project(&format!("app: {{image: a, volumes: ['/srv/{path}:/www']}}"));
         before.follow_renames(&new, &mut definition);
         assert_eq!(definition.domains, domain(service));
+    }
+}
+
+#[test]
+fn a_stored_file_that_is_saved_again_only_restricts() {
+    let users = |list: &str| routed(&format!("{LIST}: auth, {AUTH}: '{list}'"));
+    for (today, old, is_undo, key, expected) in [
+        (users("a:1,b:2"), users("a:1"), true, AUTH, "a:1"),
+        (users("a:2"), users("a:1"), true, AUTH, "a:2"),
+        (web(""), web("x-stead-login: true"), false, LOGIN_KEY, "true"),
+        (web("x-stead-login: true"), web(""), true, LOGIN_KEY, "true"),
+    ] {
+        let then = is_undo.then(|| Access::of(&old, &[]));
+        let mut back = Access::of(&today, &[]).returning(&old, &[], then.as_ref());
+        back.resubmit_stored(&old);
+        assert_eq!(rule(&back.follow(&old, &[]), "web", key), expected);
     }
 }

@@ -5,7 +5,7 @@
 //!                                              └▶ the leader ────────────┴▶ under the host's own files
 //! ```
 //!
-//! The oldest server is the source. Once it has left the cluster, the next leader takes its place, and
+//! The oldest server is the source. Once it no longer votes, the leader takes its place, and
 //! the settings stay until that server's files name them. [`stead_config::shared`] selects and merges.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +22,7 @@ use stead_feature::{Caller, fail};
 use stead_http::node_api::NodeApiResult;
 use stead_model::acl::INGRESS_NAMESPACE;
 use stead_model::{Node, NodeId, VariableKey};
+use stead_raft::Role;
 use stead_routes::extensions::ExtendedSettings;
 use stead_server::Server;
 use stead_state::{State, Table, Topic};
@@ -328,7 +329,9 @@ impl Ingress {
         let members = server.raft().follow_members().borrow().clone();
         let mut new = match old.clone() {
             Some(old) if old.server == id => old,
-            Some(old) if members.iter().any(|it| it.id == old.server) => return Ok(()),
+            Some(old) if members.iter().any(|it| it.id == old.server && it.role == Role::Voter) => {
+                return Ok(());
+            }
             Some(old) => Record { written: BTreeSet::new(), ..old },
             None => {
                 let state = server.state();
@@ -407,7 +410,8 @@ impl Ingress {
         loop {
             let (state, leads) = (server.state(), leadership.borrow_and_update().is_leader());
             let index = state.variable(&key(PATH)).map(|it| it.metadata.modify_index);
-            let ids: Vec<u64> = members.borrow_and_update().iter().map(|it| it.id).collect();
+            let ids: Vec<_> =
+                members.borrow_and_update().iter().map(|it| (it.id, it.role)).collect();
             let now = Some((index, leads, ids, state.nodes().nth(1).is_some()));
             drop(state);
             if std::mem::replace(&mut seen, now) != seen {

@@ -78,6 +78,7 @@ pub(super) fn rebuild(server: &Server, apps: Apps<'_>) {
             app.own_stores().for_each(|it| require_in_plan(server, app, &plan, &it.name));
         }
     });
+    succeed_eventually(server, "! stead ingress status | grep 'does not dial'");
 }
 
 /// Runs `server move` and `-retire`, and then wipes the old host.

@@ -319,6 +319,21 @@ fn placement(host: Option<&Node>, alloc: &Allocation) -> Placement {
             network: host_network(alloc, &port.label).unwrap_or_default().to_owned(),
         })
     });
+    let mut ports: Vec<HostPort> = ports.collect();
+    // After a change of the node's address, its ports answer at the new one.
+    let has_moved = |port: &&HostPort| {
+        let networks = host.iter().flat_map(|it| &it.node_resources.node_networks);
+        let mut own =
+            networks.flat_map(|it| &it.addresses).filter_map(|it| it.address.parse().ok());
+        port.to.is_some()
+            && !port.is_static
+            && !port.address.is_loopback()
+            && !own.any(|it: IpAddr| it == port.address)
+    };
+    let at_node = |it: &HostPort| {
+        Some(HostPort { address: node_address.filter(|new| *new != it.address)?, ..it.clone() })
+    };
+    ports.extend(ports.iter().filter(has_moved).filter_map(at_node).collect::<Vec<_>>());
     let phase = alloc.handover_phase();
     let lacks_ports = matches!(phase, Some(HandoverPhase::Standby | HandoverPhase::Switching));
     let predecessor = alloc.handover.as_ref().filter(|_| lacks_ports);
@@ -326,7 +341,7 @@ fn placement(host: Option<&Node>, alloc: &Allocation) -> Placement {
         node: alloc.node_id.clone(),
         node_name: alloc.node_name.clone(),
         node_address,
-        ports: ports.collect(),
+        ports,
         bridge,
         cni: cni.map(|_| own_addresses(alloc)).unwrap_or_default(),
         lan,
