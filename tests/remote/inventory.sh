@@ -34,6 +34,11 @@ app /srv/books /srv/media/books:/books
 app /srv/player /srv/media:/media:ro
 app /srv/zines /srv/media/zines:/zines
 app /srv/linked ./data:/data
+mkdir old/srv/{arr,bound}
+head -c 1M /dev/urandom >old/srv/bound/film
+ln old/srv/{bound,media/zines}/film
+sed 's|./data:|data:|; $a volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/bound}}}' old/srv/linked/compose.yaml >old/srv/arr/compose.yaml
+on old stead compose -f /srv/arr/compose.yaml up </dev/null
 mkdir old/home/data
 echo row | tee old/home/{data/row,diary}
 cp old/srv/linked/compose.yaml old/home
@@ -96,6 +101,8 @@ exits 1 'raw_exec job ledger.*-start ledger' stead "${move[@]}"
 grep -E '/srv/media +[0-9.]+ KiB' output
 grep -E 'use .* that are free in' output
 grep 'leave behind /srv/purged, which purged has written' output
+grep 'hard links between /srv/bound and other paths, so 1.* MiB' output
+[ "$(grep -c 'has written earlier' output)" = 1 ]
 grep 'leave behind the files in /root that home does not use' output
 [ "$(ls new/etc/stead)" = lab.hcl ]
 exits 1 'mounts /srv/media; hint: create' stead "${move[@]}" -start ledger -skip /srv/media
@@ -110,11 +117,15 @@ rm new/srv/media/wedding
 on new mount -t tmpfs -o size=4k none /srv
 exits 1 '/srv on new lacks the space' stead "${move[@]}" -dry-run
 on new umount /srv
+install -D key.pub new/srv/tool/.ssh/authorized_keys
+exits 1 'would remove SSH keys from /srv/tool/.ssh' stead "${move[@]}" -overwrite
+rm -r new/srv/tool
 cp -a old/srv/source new/srv
 
 exits 0 'has moved to new' stead "${move[@]}"
 diff <(listing old) <(listing new)
 [ ! -e new/srv/media/films ]
+on new stead compose -p arr exec -T web test -s /data/film
 [ "$(cat new/home/data/row new/home/diary || true)" = row ]
 [ "$(sort -u new/srv/cron/runs)" = /data/seed ]
 on new stead trash list | grep /srv/taxes

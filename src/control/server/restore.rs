@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::Serialize;
 use stead_model::acl::user::SESSIONS_PREFIX;
 use stead_model::acl::{MAINTENANCE_NAMESPACE, is_reserved_namespace};
-use stead_model::{Index, Manifest, StoredRow, Timestamp};
+use stead_model::{EvalTrigger, Index, Manifest, NodeStatus, StoredRow, Timestamp};
 use stead_state::records::{RECORD_TABLE, REMOVALS, REMOVED_NODES};
 use stead_state::restore::RestoreChunk;
 use stead_state::{Operation, RestoreStep, State, Table};
@@ -157,6 +157,14 @@ impl Server {
         removed.retain(|id| state.row(RECORD_TABLE, &format!("{REMOVED_NODES}{id}")).is_some());
         for id in removed {
             self.purge_node(&id).await?;
+        }
+        // A node that was down already misses no further heartbeat.
+        let state = self.state();
+        let down = state.nodes().filter(|it| it.status == NodeStatus::Down);
+        let evals: Vec<_> =
+            down.flat_map(|it| Self::node_evals(&state, &it.id, EvalTrigger::NodeUpdate)).collect();
+        if !evals.is_empty() {
+            self.propose(Operation::UpsertEvals(evals)).await?;
         }
         Ok(index)
     }

@@ -335,14 +335,20 @@ fn an_empty_server_restores_a_snapshot_without_its_key_apart_from_the_secrets() 
     new.ok(&["var", "put", "nomad/jobs/notes", "password=two"]);
     assert_eq!(new.alloc_with("notes", "running"), waiting);
 
+    // It now has something to lose.
+    let output = new.as_root(&["operator", "snapshot", "restore", &file]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("this server has a different key"));
+    assert_eq!(notices(), 1);
+
+    let key = old.dir().join("data/server/key-encryption.key").display().to_string();
+    new.ok(&["operator", "snapshot", "restore", "-passphrase-file", &key, &file]);
+    new.alloc_with("notes", "lost");
+    assert_ne!(new.alloc_with("notes", "running"), waiting);
+    assert_eq!(new.api("/v1/var/nomad/jobs/notes")["Items"]["password"], "one");
+
     // Both nodes have the name of this host.
     let [lost, own] =
         [&old, &new].map(|it| it.api("/v1/agent/self")["stats"]["client"]["node_id"].clone());
     new.fails(&["node", "remove", "-yes", own.as_str().unwrap()], "is also a server");
     new.ok(&["node", "remove", "-yes", lost.as_str().unwrap()]);
-
-    // It now has something to lose.
-    let output = new.as_root(&["operator", "snapshot", "restore", &file]);
-    assert!(String::from_utf8_lossy(&output.stderr).contains("this server has a different key"));
-    assert_eq!(notices(), 1);
 }

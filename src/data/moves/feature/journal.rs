@@ -63,6 +63,9 @@ pub(super) struct Item {
     /// The directories above it, from the top down, for those that the destination lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parents: Vec<Directory>,
+    /// The host path that the options of a named volume bind, if that moves too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bound: Option<String>,
 }
 
 impl Item {
@@ -80,6 +83,7 @@ impl Item {
             cuts: Vec::new(),
             has_foreign_cut: false,
             parents: Vec::new(),
+            bound: None,
         }
     }
 

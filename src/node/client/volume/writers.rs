@@ -110,10 +110,15 @@ impl Writers {
         error.map_or(Ok(source.real), Err)
     }
 
-    /// Returns the real path of each recorded directory, with the job that had it last.
+    /// Returns the real path of each directory that tasks have had, with the job that had it last.
     #[doc(hidden)]
     pub fn directories(&self) -> Vec<(PathBuf, String)> {
-        self.0.records::<Record>(KIND).into_iter().map(|(dir, it)| (dir.into(), it.job)).collect()
+        self.0
+            .records::<Record>(KIND)
+            .into_iter()
+            .filter(|it| !it.1.periods.is_empty())
+            .map(|(dir, it)| (dir.into(), it.job))
+            .collect()
     }
 
     /// Like [`Self::escaped_by`], with the error for a mount.

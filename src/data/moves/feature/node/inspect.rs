@@ -111,7 +111,7 @@ impl Inspector {
             Some(DynamicVolume { file_system: Some(mount), .. }) => {
                 format!("it is on {mount}, which its options name")
             }
-            Some(DynamicVolume { bound: Some(path), .. }) => {
+            Some(DynamicVolume { bound: Some(path), .. }) if item.bound.is_none() => {
                 format!("its options bind {}; hint: use a bind mount instead", path.display())
             }
             Some(_) => match self.path(item, &item.path).await {

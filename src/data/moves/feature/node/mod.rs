@@ -338,6 +338,9 @@ impl Local<'_> {
             }
             if let Some(volume) = item.volume() {
                 path = self.client.stage_volume(self.id, volume.clone()).await.map_err(internal)?;
+                if let Some(device) = &item.bound {
+                    self.client.bind_staged_volume(volume, device).await.map_err(internal)?;
+                }
             }
             if let Kind::Snapshot(entry) = &item.kind {
                 path = self.reserve(&inspector, entry, items).await?;

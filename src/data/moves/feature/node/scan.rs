@@ -1,5 +1,6 @@
 //! Reads the metadata of a tree, apart from the paths that are cut out of it. All functions block.
 
+use std::collections::HashMap;
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
@@ -16,6 +17,8 @@ pub(crate) type Tree = (PathBuf, Vec<PathBuf>);
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Summary {
     pub bytes: u64,
+    /// The part of that in files which also have a hard link outside the tree.
+    pub linked_bytes: u64,
     /// Covers the names, owners and modes, the targets of symlinks, and the sizes and modification
     /// times of files.
     pub digest: [u8; 32],
@@ -54,14 +57,20 @@ pub(crate) fn all(trees: &[Tree]) -> io::Result<(i64, Vec<Summary>)> {
 }
 
 fn summarize(tree: &Tree) -> io::Result<Summary> {
-    let mut all = Summary::default();
+    // The size of each file with several links, and the number of those that were not seen yet.
+    let (mut all, mut linked) = (Summary::default(), HashMap::<u64, (u64, u64)>::new());
     walk(tree, |offset, path, meta| {
         let changed = meta.ctime().saturating_mul(1_000_000_000).saturating_add(meta.ctime_nsec());
         if changed > all.changed.0 {
             all.changed = (changed, path.to_owned());
         }
-        let links = if meta.is_dir() { 1 } else { meta.nlink().max(1) };
-        all.bytes = all.bytes.saturating_add(meta.blocks().saturating_mul(512) / links);
+        let bytes = meta.blocks().saturating_mul(512);
+        if meta.is_dir() || meta.nlink() < 2 {
+            all.bytes = all.bytes.saturating_add(bytes);
+        } else {
+            let (_, unseen) = linked.entry(meta.ino()).or_insert_with(|| (bytes, meta.nlink()));
+            *unseen = unseen.saturating_sub(1);
+        }
         let mut hash = Sha256::new_with_prefix(offset.as_os_str().as_bytes());
         hash.update(format!("\0{} {} {} ", meta.mode(), meta.uid(), meta.gid()));
         if meta.is_symlink() {
@@ -73,6 +82,10 @@ fn summarize(tree: &Tree) -> io::Result<Summary> {
         all.digest.iter_mut().zip(hash.finalize()).for_each(|(sum, byte)| *sum ^= byte);
         true
     })?;
+    for (bytes, unseen) in linked.into_values() {
+        all.bytes = all.bytes.saturating_add(bytes);
+        all.linked_bytes = all.linked_bytes.saturating_add(if unseen > 0 { bytes } else { 0 });
+    }
     Ok(all)
 }
 

@@ -11,6 +11,7 @@
 
 use std::path::{Path, PathBuf};
 
+use stead_driver::MountOptions;
 use stead_model::host_volume::HostVolume;
 use stead_model::trash::TrashEntry;
 
@@ -59,6 +60,18 @@ impl ClientEndpoint {
             )),
             None => calls::check_vacancy(volumes, volume),
         }
+    }
+
+    /// Binds a staged volume to a host path, also for the tasks that do not repeat its options.
+    #[doc(hidden)]
+    pub async fn bind_staged_volume(&self, volume: &HostVolume, path: &str) -> Result<(), String> {
+        let (volumes, key) = (&self.client.host_volumes, volume.node_key());
+        let _lock = volumes.lock(&key).await;
+        let staged = volumes.entry(&key).filter(|it| it.record.phase == Phase::Parked);
+        let mut record =
+            staged.ok_or_else(|| format!("volume {} is not staged", volume.name))?.record;
+        record.mount = Some(MountOptions::new("none".into(), path.into(), "bind".into())?);
+        save_parked(&self.client, &mut record).await
     }
 
     /// Creates a parked, empty volume with the plugin of `volume`, and returns its path.

@@ -166,7 +166,14 @@ pub(crate) async fn inventory(
         }
     }
     let (_, summaries) = source.scan(trees).await?;
-    measured.into_iter().zip(summaries).for_each(|(at, it)| found.stores[at].bytes = it.bytes);
+    for (at, summary) in measured.into_iter().zip(summaries) {
+        found.stores[at].bytes = summary.bytes;
+        let (name, size) = (&found.stores[at].name, stead_api::size::binary(summary.linked_bytes));
+        let text = format!(
+            "the hard links between {name} and other paths, so {size} become separate copies"
+        );
+        found.left.extend((summary.linked_bytes > 0).then_some(text));
+    }
     Ok(found)
 }
 

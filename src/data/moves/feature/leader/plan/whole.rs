@@ -73,6 +73,7 @@ impl<'a> Whole<'a> {
         users: &mut [User],
         items: &mut Vec<Item>,
     ) {
+        add_bound_paths(inventory, users, items);
         let of_system = used(users, true, |_| true);
         let is_path =
             |it: &&manifest::Item| it.kind == manifest::Kind::Volume && it.volume_key.is_empty();
@@ -131,11 +132,7 @@ impl<'a> Whole<'a> {
                 items[item].cut(PRIVATE_DIR.as_ref(), false);
                 items[item].is_written |= items[outer].is_written;
                 items[outer].cut(offset, true);
-                for user in users.iter_mut() {
-                    let own = user.uses.iter().filter(|it| it.item == outer);
-                    let writes = own.map(|it| it.writes).max();
-                    user.uses.extend(writes.map(|writes| Use { item, writes }));
-                }
+                inherit_uses(users, outer, item);
             }
         }
     }
@@ -162,8 +159,10 @@ impl<'a> Whole<'a> {
         for (item, found) in items.iter().zip(found) {
             let is_directory = matches!(found, Found::Data(it) if !it.is_file && !it.is_empty);
             if is_directory && !item.is_whole && is_host_file(&item.path) {
-                self.left
-                    .insert(format!("{}, a directory of the system; -path moves it", item.name));
+                self.left.insert(format!(
+                    "{}, a directory of the system, if the new host has its own; -path moves it",
+                    item.name
+                ));
             }
         }
         for (index, item) in items.iter().enumerate().filter(|it| it.1.is_whole) {
@@ -243,6 +242,28 @@ impl<'a> Whole<'a> {
 fn used(users: &[User], of_system: bool, is_selected: impl Fn(&Use) -> bool) -> BTreeSet<usize> {
     let own = users.iter().filter(|it| it.is_system == of_system).flat_map(|it| &it.uses);
     own.filter(|it| is_selected(it)).map(|it| it.item).collect()
+}
+
+/// Adds the host path behind each named volume that has `o: bind`.
+fn add_bound_paths(inventory: &[manifest::Item], users: &mut [User], items: &mut Vec<Item>) {
+    for data in
+        inventory.iter().filter(|it| it.definition.is_null() && it.host_path.starts_with('/'))
+    {
+        let is_it = |it: &Item| it.volume().is_some_and(|it| it.node_key() == data.volume_key);
+        if let Some(volume) = items.iter().position(is_it) {
+            items[volume].bound = Some(data.host_path.clone());
+            let path = host_path(items, data.host_path.as_ref());
+            inherit_uses(users, volume, path);
+        }
+    }
+}
+
+/// Makes each user of `outer` use `item` in the same way.
+fn inherit_uses(users: &mut [User], outer: usize, item: usize) {
+    for user in users {
+        let writes = user.uses.iter().filter(|it| it.item == outer).map(|it| it.writes).max();
+        user.uses.extend(writes.map(|writes| Use { item, writes }));
+    }
 }
 
 /// Makes each user of `item` a reader of `other`.
