@@ -90,7 +90,7 @@ rolled_back() {
   image bb:2 '{"Entrypoint": ["false"]}'
   password p.internal new
   edit '.services.web |= (.image = "bb:2" | .labels["ingress.private"] = "true")'
-  exits 1 'rolled back' apply -yes
+  exits 1 'previous version was restored' apply -yes
   for _ in 1 2; do
     gets 401 neighbour p.internal
     gets 403 new p.internal
@@ -150,6 +150,7 @@ reverted() {
 }
 
 routes() {
+  add_public_address
   site web
   password p.internal one
   edit '.services.web.ports = [{target: 80, published: 8080, "x-stead-public": true}]'
