@@ -106,6 +106,7 @@ grep 'hard links between /srv/bound and other paths, so 1.* MiB' output
 grep 'leave behind the files in /root that home does not use' output
 [ "$(ls new/etc/stead)" = lab.hcl ]
 exits 1 'mounts /srv/media; hint: create' stead "${move[@]}" -start ledger -skip /srv/media
+exits 1 'mounts /srv/bound; hint: create' stead "${move[@]}" -start ledger -skip /srv/bound
 exits 1 '/srv/typo does not exist' stead "${move[@]}" -start ledger -skip /srv/typo
 move+=(-path /srv/ledger -start ledger -skip /srv/media/films)
 mkdir -p new/srv/media/books
@@ -118,7 +119,7 @@ on new mount -t tmpfs -o size=4k none /srv
 exits 1 '/srv on new lacks the space' stead "${move[@]}" -dry-run
 on new umount /srv
 install -D key.pub new/srv/tool/.ssh/authorized_keys
-exits 1 'would remove SSH keys from /srv/tool/.ssh' stead "${move[@]}" -overwrite
+exits 1 'would remove SSH keys from /srv/tool' stead "${move[@]}" -overwrite
 rm -r new/srv/tool
 cp -a old/srv/source new/srv
 

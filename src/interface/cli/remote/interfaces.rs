@@ -46,14 +46,18 @@ pub(super) fn check(
     }
     let (old, new) = (read(&server.host, &mut server.shell)?, read(host, shell)?);
     // A public interface restricts nothing, so the host's defaults are no wider.
-    if public_interface(copied, &old).is_some_and(|it| !new.contains_key(it)) {
-        copied.retain(|it| !is_in(INTERFACE, &it.0));
-    }
+    let dropped = public_interface(copied, &old).filter(|it| !new.contains_key(*it)).map(|name| {
+        format!(
+            "leave out `{INTERFACE}`, because {host} has no {name}; only the ports in `{PUBLIC_PORTS}` \
+             stay public; hint: set either in its /etc/stead before the move"
+        )
+    });
+    copied.retain(|it| dropped.is_none() || !is_in(INTERFACE, &it.0));
     let notes = copied
         .iter()
         .filter(is_network)
         .filter_map(|it| compare(it, &old, &new, &host.to_string()).transpose());
-    notes.collect()
+    notes.chain(dropped.map(Ok)).collect()
 }
 
 /// Returns the `network_interface` in `settings`, if it has a public address.

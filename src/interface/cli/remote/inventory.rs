@@ -91,26 +91,31 @@ fn differs(store: &Store, hosts: [&mut Login; 2]) -> Result<bool, Failure> {
 }
 
 /// Returns a problem if `store` has other SSH keys on the new host, which the owner needs to log in.
-fn replaced_keys(
+pub(super) fn replaced_keys(
     store: &Store,
     old: &mut Login,
     new: &mut Login,
 ) -> Result<Option<String>, Failure> {
-    if store.cuts.iter().any(|it| it.starts_with(".ssh") || it.starts_with("authorized_keys")) {
+    if store.is_volume
+        || store.cuts.iter().any(|it| it.ends_with(".ssh") || it.starts_with("authorized_keys"))
+    {
         return Ok(None);
     }
     let dir =
         if store.path.ends_with(".ssh") { store.path.clone() } else { store.path.join(".ssh") };
-    let script =
-        format!("cat {}/authorized_keys 2>/dev/null || true", ShellWord(&dir.to_string_lossy()));
+    let script = format!(
+        "cat {}/authorized_keys {}/*/.ssh/authorized_keys 2>/dev/null || true",
+        ShellWord(&dir.to_string_lossy()),
+        ShellWord(&store.path.to_string_lossy())
+    );
     let (kept, needed) =
         (old.output("read the SSH keys", &script)?, new.output("read the SSH keys", &script)?);
     let is_lost = needed.lines().any(|key| kept.lines().all(|it| it != key));
     Ok(is_lost.then(|| {
         format!(
             "-overwrite would remove SSH keys from {} on {}; hint: add them on the old host, or leave \
-             that path out with -skip",
-            dir.display(),
+             their `.ssh` out with -skip",
+            store.name,
             new.host
         )
     }))
@@ -136,9 +141,6 @@ pub(super) fn print_plan(
         let disk = disks.entry(words.collect::<Vec<_>>().join(" ")).or_insert((0, free));
         let is_compared = has_content && !store.is_written && !differs(store, [old, new])?;
         disk.0 += if is_compared { 0 } else { store.bytes };
-        if has_content && overwrites {
-            problems.extend(replaced_keys(store, old, new)?);
-        }
         let note = match (has_content, overwrites) {
             (false, _) => "",
             (true, true) => "replaces a different version",

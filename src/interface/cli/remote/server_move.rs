@@ -193,9 +193,6 @@ pub(crate) fn run(args: &Args, connection: &Connection) -> Outcome {
             .and_then(|()| settings.apply(&mut new.shell))
             .map_err(failed(&new.host))?;
     } else {
-        if let Some(from) = &source.node {
-            inventory::tie_jobs(&mut old, &args.choices.request(from, None))?;
-        }
         new = install(args, &mut old, new, &source, &settings)?;
     }
     hand_over(args, &mut new, &source, &broken)?;
@@ -255,6 +252,9 @@ fn check_data(
     inventory::print_left(&found);
     // The step of an earlier command may be filling those paths.
     problems.retain(|_| joined.is_none());
+    for store in found.stores.iter().filter(|_| args.overwrite) {
+        problems.extend(inventory::replaced_keys(store, old, new)?);
+    }
     problems.extend(inventory::missing_paths(&found, new)?);
     problems.extend(inventory::blockers(&found, &args.start));
     if problems.is_empty() {
@@ -300,6 +300,9 @@ fn install(
         let text =
             format!("{} runs stead {}, not {}", old.host, source.version, target.staged.version);
         return Err(Failure::new(text).hint("upgrade it first with `stead setup`"));
+    }
+    if let Some(from) = &source.node {
+        inventory::tie_jobs(old, &args.choices.request(from, None))?;
     }
     print(&format!("==> Joining {}", target.host));
     join::resolve(old, &mut command.args, args.listen, || {

@@ -103,7 +103,7 @@ pub(crate) async fn outlook(
     let is_untied = |it: &&User| {
         !it.is_system
             && !it.instance.is_tied
-            && (it.is_unconfined || it.uses.iter().any(|used| is_path(&used.item)))
+            && it.uses.iter().any(|used| is_path(&used.item))
             && state.job(&it.instance.job).is_some_and(may_start)
     };
     let untied = survey.users().iter().filter(is_untied).map(|it| it.instance.clone()).collect();

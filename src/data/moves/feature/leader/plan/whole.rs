@@ -254,6 +254,9 @@ fn add_bound_paths(inventory: &[manifest::Item], users: &mut [User], items: &mut
             items[volume].bound = Some(data.host_path.clone());
             let path = host_path(items, data.host_path.as_ref());
             inherit_uses(users, volume, path);
+            for user in users.iter_mut().filter(|it| it.mounted.contains(&volume)) {
+                user.mounted.insert(path);
+            }
         }
     }
 }
