@@ -149,6 +149,10 @@ pub struct Journal {
     pub has_kept_data: bool,
     /// Whether the new code still ran at its failure, and only its health check did not pass.
     pub was_slow: bool,
+    /// Whether it is the undo of an app that is failing. That does not wait for a backup, which then
+    /// lacks the app.
+    #[serde(default)]
+    pub is_repair: bool,
     /// Whether the snapshot or the replaced data is deleted at the end.
     pub no_trash: bool,
 }

@@ -20,6 +20,7 @@ mod feature;
 mod finish;
 mod history;
 pub mod journal;
+mod neighbours;
 mod propose;
 mod request;
 mod result;

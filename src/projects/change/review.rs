@@ -16,6 +16,7 @@ use stead_plan::clients::{self, Entrance};
 use stead_plan::compare::{self, Facts};
 use stead_plan::point::{Image, Point};
 use stead_plan::risk::{Kind, Origin};
+use stead_plan::store::{Effect, Omission};
 use stead_plan::version::Version;
 use stead_project::{Record, draft, points};
 use stead_server::gate::Gate;
@@ -25,7 +26,7 @@ use crate::code::{self, NODE_TIMEOUT, Tasks};
 use crate::data::{self, Volume};
 use crate::journal::{COPY_PREFIX, Data, Journal, Scope, Stay};
 use crate::snapshot::{self, Selection};
-use crate::{Changes, Part, Proposal, adoption, ahead, copies, node};
+use crate::{Changes, Part, Proposal, adoption, ahead, copies, neighbours, node};
 
 /// Replaces [`STEADY_TIME`] for code with data, which may first migrate that.
 const MIGRATION_TIME: Nanos = Nanos::from_secs(12);
@@ -238,6 +239,11 @@ impl Review<'_> {
             });
             self.found.plan.risks.extend(risks);
             self.add_verdict(&before.job, job, &mut scope, &replaced);
+            if !renewed.is_empty() {
+                Box::pin(self.add_neighbours(job)).await;
+            }
+            self.found.journal.is_repair |=
+                self.origin == Origin::Undo && containers(store, &before.job).iter().any(is_broken);
         }
         let stored = store.0.state().job(&key).cloned();
         self.found.plan.access.extend(cx.features()?.plan_access(stored.as_deref(), job));
@@ -258,6 +264,14 @@ impl Review<'_> {
         journal.scopes.push(scope);
         plan.new_code.extend(renewed.into_iter().map(|it| it.1));
         Ok(())
+    }
+
+    async fn add_neighbours(&mut self, job: &Job) {
+        let effect = if self.origin == Origin::Undo { Effect::Stays } else { Effect::LeftOut };
+        let mut found =
+            neighbours::databases(self.cx, self.store, job, effect(Omission::Foreign)).await;
+        found.retain(|new| self.found.plan.stores.iter().all(|it| it.name != new.name));
+        self.found.plan.stores.extend(found);
     }
 
     /// Adds only the snapshot of a job, before `compose run` starts `image`.

@@ -63,7 +63,7 @@ impl Operation for Run<'_> {
     }
 
     fn is_urgent(&self) -> bool {
-        self.journal.begun_at.is_some()
+        self.journal.begun_at.is_some() || self.journal.is_repair
     }
 
     /// While a change only prepares or waits, its author can correct it or stop the app.

@@ -25,6 +25,8 @@ pub enum Omission {
     Unknown,
     /// The undo reverses a restore of other data.
     NotRestored,
+    /// A database that another app serves on a shared network.
+    Foreign,
     /// For any other cause.
     #[serde(other)]
     NoSnapshot,
@@ -40,6 +42,7 @@ impl fmt::Display for Omission {
             Self::NotLocal => "it is not a local volume",
             Self::Unknown => "its paths are unknown",
             Self::NotRestored => "the restore did not change it",
+            Self::Foreign => "another app serves this database on a shared network",
             Self::NoSnapshot => "it has no snapshot",
         })
     }

@@ -99,6 +99,11 @@ fn the_form_for_a_domain_preselects_the_service_that_has_one() {
 }
 
 #[test]
+fn another_apps_database_is_named_and_its_operations_refuse_no_change() {
+    run("neighbours", "");
+}
+
+#[test]
 fn plans_and_results_name_each_store() {
     run("stores", "");
 }

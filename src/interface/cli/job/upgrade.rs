@@ -65,6 +65,9 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         ("no_trash", no_trash),
         ("accept", if args.yes { "true" } else { "" }),
     ];
+    if !args.detach {
+        await_others(&client, &job).await;
+    }
     let body = json!({ "JobID": job.id });
     let mut run: UpdateRun =
         client.call(v1::apply_update().query(&query).body(&body), CONTEXT).await?;
@@ -91,6 +94,21 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     }
     let is_partial = has_succeeded && run.explanation.contains(SHARED_OMITTED);
     Ok(if is_partial { PARTIAL_EXIT_CODE } else { u8::from(!has_succeeded) })
+}
+
+/// Waits while another job is being updated, because the leader runs one update at a time.
+async fn await_others(client: &Client, job: &resolve::JobRef) {
+    let is_other = |it: &UpdateRun| {
+        it.status == UpdateRun::RUNNING && (&it.namespace, &it.job_id) != (&job.namespace, &job.id)
+    };
+    while let Some(all) = client.find(v1::updates().namespace("*")).await
+        && let Some(run) = all.history.into_iter().find(is_other)
+    {
+        output::note(format!("Waiting for the update of {}", run.job_id));
+        if follow(client, run, true).await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Names the writes that a rollback takes back, and asks a person first.
