@@ -11,7 +11,7 @@ use stead_compose::convert::{DOMAINS_META, Domain, Options};
 use stead_compose::deploy::{Exposure, openings};
 use stead_compose::record::Definition;
 use stead_compose::stored;
-use stead_model::exposure::{LOOPBACK_NETWORK, PRIVATE_NETWORK};
+use stead_model::exposure::LOOPBACK_NETWORK;
 use stead_model::job_meta::PUBLIC_META;
 use stead_model::{Job, Port, Service as Block, TaskGroup};
 
@@ -67,9 +67,12 @@ fn keep_port(today: Option<&TaskGroup>, port: &mut Port) {
         port.host_network.clone_from(&same.host_network);
     }
     if ports::is_wider(today, port) {
-        let is_private =
-            ports::find(today, port).is_none_or(|it| ports::reach(it) == Reach::Private);
-        port.host_network = if is_private { PRIVATE_NETWORK } else { LOOPBACK_NETWORK }.into();
+        // The node may have no private network, but it has today's and the loopback.
+        let network = ports::find(today, port).map_or(LOOPBACK_NETWORK, |it| &it.host_network);
+        network.clone_into(&mut port.host_network);
+    }
+    if ports::is_wider(today, port) {
+        LOOPBACK_NETWORK.clone_into(&mut port.host_network);
     }
 }
 
