@@ -35,6 +35,15 @@ fn is_kept(cx: &Context<'_>, source: &Source, container: &Container) -> bool {
     !cx.args.discard_changes && service.is_some_and(|it| drift::has_image(it, container))
 }
 
+/// Whether `usermod` writes a file, as the entrypoints of linuxserver's images do at each start.
+fn is_account_file(path: &str) -> bool {
+    let name = path.strip_prefix("/etc/").map(|it| it.trim_end_matches('-'));
+    matches!(
+        name,
+        Some("passwd" | "group" | "shadow" | "gshadow" | "subuid" | "subgid" | ".pwd.lock")
+    )
+}
+
 /// Adds the container's layer to the plan.
 pub(super) async fn check(
     cx: &Context<'_>,
@@ -55,6 +64,10 @@ pub(super) async fn check(
     } else {
         ("stay in Docker", "`docker diff` lists them; `docker cp` and `stead compose cp` copy them")
     };
+    files.retain(|it| !is_account_file(it));
+    if files.is_empty() {
+        return Ok(());
+    }
     let count = files.len();
     files.truncate(MAX_NAMED_FILES);
     let problem = format!(
@@ -142,5 +155,16 @@ impl Read for Download {
         let length = buffer.len().min(self.current.len());
         buffer[..length].copy_from_slice(&self.current.split_to(length));
         Ok(length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_account_file;
+
+    #[test]
+    fn only_the_account_files_of_the_system_need_no_warning() {
+        assert!(["/etc/passwd", "/etc/group-", "/etc/.pwd.lock"].into_iter().all(is_account_file));
+        assert!(!["/etc/mosquitto/passwd", "/passwd"].into_iter().any(is_account_file));
     }
 }
