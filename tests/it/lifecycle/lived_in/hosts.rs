@@ -155,7 +155,7 @@ impl Hosts {
             }
             Init::Systemd => {
                 self.with(number, |it| {
-                    it.exec_init(&format!("bash {DIR}/systemd.sh {}", it.cgroup))
+                    it.exec_init(&format!("bash {DIR}/systemd.sh {}", it.cgroup));
                 });
                 "timeout 120 sh -c 'until systemctl is-active -q multi-user.target; do sleep 0.2; done'"
             }
