@@ -14,7 +14,8 @@ start </dev/null
 # Usage: follow BLOCK FRONT CLIENT
 follow() {
   awk -v wanted="$1" '/^```/ { inside = /hcl/ && ++count == wanted; next } inside' "$guide" | reload
-  eventually prints "^$3 https" get "$STRANGER" "$2" https://public.internal
+  # Without the forged header, the client is unknown under the fourth block too, and this would not wait for the fifth.
+  eventually prints "^$3 https" get "$STRANGER" "$2" https://public.internal -H "X-Forwarded-For: $LAN"
   expect 301 code "$STRANGER" "$2" http://public.internal
   expect 403 code "$STRANGER" "$2" https://private.internal -H "X-Forwarded-For: $LAN"
   expect 200 code "$STRANGER" "$2" https://login.internal -H "X-Stead-Token: $(token)"
