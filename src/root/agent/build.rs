@@ -233,6 +233,9 @@ async fn establish_identity(
     cluster::extend_join_addresses(config);
     if let Some(files) = config.tls.as_ref().filter(|files| files.is_own) {
         ensure_certificate(config, files, tasks).await?;
+        if stead_cluster::pki::enroll::has_closed_web_ports(files) {
+            config.close_default_ports();
+        }
     }
     Ok(claim)
 }

@@ -14,7 +14,7 @@ use super::error::Result;
 use super::settings::Settings;
 
 const WILDCARD: &str = "client.bind_wildcard_default_host_network";
-const PUBLIC_PORTS: &str = "client.public_ports";
+pub(super) const PUBLIC_PORTS: &str = "client.public_ports";
 pub(super) const UNDECLARED: &str = "client.filter_undeclared_ports";
 /// Maximum number of ports in `public_ports`.
 const MAX_PUBLIC_PORTS: usize = 1024;
@@ -81,6 +81,16 @@ fn public_ports(s: &Settings) -> Result<Option<Vec<u16>>> {
         }
     }
     Ok(Some(ports.into_iter().collect()))
+}
+
+impl super::Config {
+    /// Keeps the ports 80 and 443 of jobs private, unless `client.public_ports` is set.
+    #[doc(hidden)]
+    pub fn close_default_ports(&mut self) {
+        if let Some(client) = self.client.as_mut().filter(|_| !self.process.lists_public_ports) {
+            client.node.ports.public.clear();
+        }
+    }
 }
 
 #[cfg(test)]

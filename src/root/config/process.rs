@@ -44,6 +44,7 @@ pub struct ProcessConfig {
     pub drain: Option<ShutdownDrain>,
     /// Name of the user who may use the admin socket besides root.
     pub(crate) admin_user: Option<String>,
+    pub(crate) lists_public_ports: bool,
 }
 
 /// Path and rotation of the log file.
@@ -76,6 +77,7 @@ impl ProcessConfig {
             requires_tls13: requires_tls13(s),
             enable_debug: s.settings.flag("enable_debug").unwrap_or(options.dev),
             drain: drain(s),
+            lists_public_ports: s.get(super::ports::PUBLIC_PORTS).is_some(),
             admin_user: s.read("acl.admin_user", "a user name", lenient::text),
         }
     }

@@ -243,6 +243,34 @@ fn nodes_with_only_public_addresses_admit_each_other() {
 }
 
 #[test]
+fn nodes_with_a_join_token_keep_closed_web_ports_unless_they_list_them() {
+    if !stead_testkit::require_root() {
+        return;
+    }
+    let internet = Switch::with_address("203.0.113");
+    let mut server = Host::new(&internet, 2);
+    server.start("a", "addresses { rpc = \"203.0.113.2\" }\ntls { rpc = true }\nclient { network_interface = \"lo\" }");
+    server.await_node("a");
+    server.cli(&["node", "eligibility", "-disable", "-self"]);
+    let mut hosts = Vec::new();
+    for (number, name, setting) in [(3, "b", ""), (4, "c", "public_ports = [80, 443]")] {
+        let mut host = Host::new(&internet, number);
+        let token = server.agent.as_root(&["operator", "join-token", "-client"]);
+        fs::write(host.path("data/join-token"), token.stdout).unwrap();
+        host.start(
+            name,
+            &format!("client {{\n  enabled = true\n  servers = [\"203.0.113.2\"]\n{setting}\n}}"),
+        );
+        server.await_node(name);
+        server.run(name, "bridge", 80, "");
+        let address = format!("203.0.113.{number}:80");
+        reaches(&host.namespace, &address);
+        assert_eq!(connects(&internet.namespace, &address), !setting.is_empty());
+        hosts.push(host);
+    }
+}
+
+#[test]
 fn blocking_firewall_is_shown_until_it_accepts_the_bridge() {
     let Some((_internet, _private, mut host)) = world() else { return };
     let policy =

@@ -22,6 +22,7 @@ use rustls::{
 };
 use serde::{Deserialize, Serialize};
 use stead_model::Timestamp;
+use stead_model::exposure::{Filtering, PortPolicy};
 use stead_sys::cluster_clock;
 use stead_sys::error::{self, ErrorKind};
 use stead_sys::tasks::TaskSet;
@@ -34,6 +35,7 @@ use crate::rpc::node_endpoint::{decode, encode};
 use crate::{ALPN_FORWARD, ErrorBody, RpcError, full_body};
 
 pub(crate) const ENROLL_PATH: &str = "/join";
+const CLOSED_PORTS_FILE: &str = "closed-web-ports";
 /// Size limit of the request and the response.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 * 1024;
 
@@ -57,11 +59,27 @@ struct EnrollResponse {
     certificate: String,
     /// Sent only to servers, which also sign certificates.
     authority_key: Option<String>,
+    /// See [`has_closed_web_ports`].
+    #[serde(default)]
+    closes_web_ports: bool,
+}
+
+/// Whether the oldest node had no public ports when this agent joined its cluster.
+#[doc(hidden)]
+pub fn has_closed_web_ports(files: &TlsFiles) -> bool {
+    files.ca.with_file_name(CLOSED_PORTS_FILE).exists()
+}
+
+fn store_closed_web_ports(files: &TlsFiles) -> std::io::Result<()> {
+    std::fs::create_dir_all(files.ca.with_file_name(""))?;
+    let text = b"`client.public_ports` is empty by default, as on the cluster's oldest node.\n";
+    stead_sys::fs::write_atomic(&files.ca.with_file_name(CLOSED_PORTS_FILE), text, 0o644)
 }
 
 /// Handles an `EnrollRequest`. Returns the response, and the node that the token readmits.
 pub(crate) fn handle(
     authority: Option<&CertificateAuthority>,
+    state: &stead_state::State,
     body: &[u8],
 ) -> Result<(Bytes, Option<String>), RpcError> {
     let authority = authority.ok_or_else(no_ca_error)?;
@@ -78,7 +96,10 @@ pub(crate) fn handle(
     let public_key = STANDARD.decode(&request.public_key).unwrap_or_default();
     let certificate = authority.sign(&public_key, role, &request.region).map_err(denied)?;
     tracing::info!(role = ca::name(role), "issued a certificate to a joining agent");
+    let oldest = state.nodes().min_by_key(|it| it.create_index);
+    let policy = oldest.map(|it| PortPolicy::from_attributes(&it.attributes)).unwrap_or_default();
     let response = EnrollResponse {
+        closes_web_ports: policy.filtering == Filtering::All && policy.public_ports.is_empty(),
         authority: authority.certificate().to_owned(),
         certificate,
         authority_key: request.is_server.then(|| authority.key().to_owned()),
@@ -109,6 +130,10 @@ pub async fn enroll(
     tasks: &TaskSet,
 ) -> Result<(), RpcError> {
     let (key, response) = request(address, enrollment, None, tasks).await?;
+    // A host that only replaces its certificate keeps serving what it has served.
+    if response.closes_web_ports && !files.cert.exists() {
+        store_closed_web_ports(files).map_err(|error| failed(&error))?;
+    }
     let bundle = PemBundle {
         ca_cert: &response.authority,
         ca_key: response.authority_key.as_deref(),

@@ -349,7 +349,7 @@ impl RpcServer {
 
     /// Issues a certificate. Only the leader can do so for a removed node, which it readmits.
     async fn admit(&self, body: Bytes, may_forward: bool) -> Result<Bytes, RpcError> {
-        let (response, node) = enroll::handle(self.authority(), &body)?;
+        let (response, node) = enroll::handle(self.authority(), &self.server.state(), &body)?;
         let removed = node.and_then(|id| self.server.state().record::<removal::RemovedNode>(&id));
         let Some(removed) = removed else { return Ok(response) };
         if may_forward && let Some(leader) = self.leader.conn().await? {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use stead_api_client::v1;
-use stead_model::exposure::{Filtering, PortPolicy};
+
 use stead_model::reason::Refusal;
 use stead_sys::clock;
 use stead_view::{JoinAddress, JoinToken};
@@ -65,21 +65,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     if address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback()) {
         output::note("warning: other hosts cannot reach this address; hint: pass -listen");
     }
-    if has_closed_web_ports(&client).await == Some(true) {
-        output::note(
-            "warning: the ports 80 and 443 of jobs are not public on this host, but will be on the new \
-             one; hint: set `client { public_ports = [] }` in its /etc/stead first",
-        );
-    }
     Ok(0)
-}
-
-/// Returns whether the agent's node lacks the public ports that a new one has by default.
-async fn has_closed_web_ports(client: &Client) -> Option<bool> {
-    let agent = client.find(v1::agent()).await?;
-    let node = client.find(v1::node(agent.node_id()?)).await?;
-    let policy = PortPolicy::from_attributes(&node.attributes);
-    Some(policy.filtering == Filtering::All && policy.public_ports.is_empty())
 }
 
 /// Opens the server's RPC port, and waits for its agent to restart.
