@@ -112,3 +112,8 @@ fn plans_and_results_name_each_store() {
 fn snapshots_and_backups_follow_the_owners_symlink() {
     run("symlink", "");
 }
+
+#[test]
+fn a_rollback_copies_no_file_that_the_update_has_left_alone() {
+    run("two-copies", "");
+}

@@ -252,7 +252,9 @@ pub(super) async fn unfit(local: &Local<'_>, selection: Selection) -> NodeApiRes
 
 /// Ensures that no snapshot shares a file with the staged data, and returns whether that succeeded.
 /// If a copy does not fit, the snapshots give way.
-pub(super) async fn unshare(local: &Local<'_>, entry: &Entry) -> bool {
+///
+/// With `is_final`, the volume's present data goes to the trash, and may get the shared files.
+pub(super) async fn unshare(local: &Local<'_>, entry: &Entry, is_final: bool) -> bool {
     let (staged, copy) = (entry.staged(), entry.work_dir.join("unshared"));
     if !Record::index(&staged).exists() {
         return true;
@@ -260,6 +262,14 @@ pub(super) async fn unshare(local: &Local<'_>, entry: &Entry) -> bool {
     let unshared = async {
         journal::remove_dir(&copy).await.map_err(io::Error::other)?;
         let mut usage = cpu_bound(|| disk::usage(&[&staged]))?;
+        if usage.is_shared && is_final {
+            std::fs::File::create(traded_marker(entry))?.sync_all()?;
+            if let Err(error) = cpu_bound(|| mirror::trade(&staged, &entry.path, &copy)) {
+                tracing::debug!(%error, "failed to exchange the files of a snapshot; copying them");
+                paths::remove(&copy)?;
+            }
+            usage = cpu_bound(|| disk::usage(&[&staged]))?;
+        }
         if usage.is_shared && disk::shortage(&entry.work_dir, usage.total)? > 0 {
             cpu_bound(|| local.client.trash().evict_sharing(&entry.subject.entry, &staged));
             usage = cpu_bound(|| disk::usage(&[&staged]))?;
@@ -270,7 +280,8 @@ pub(super) async fn unshare(local: &Local<'_>, entry: &Entry) -> bool {
             swap::copy(&[Request::Replace(pair)]).await.map_err(io::Error::other)?;
             cpu_bound(|| paths::exchange(&staged, &copy))?;
         }
-        paths::remove(&Record::index(&staged))
+        // The index marks data that may share files, which the replaced data then does.
+        if traded_marker(entry).exists() { Ok(()) } else { paths::remove(&Record::index(&staged)) }
     };
     let unshared = unshared.await;
     // The removal of the operation tries again.
@@ -280,4 +291,15 @@ pub(super) async fn unshare(local: &Local<'_>, entry: &Entry) -> bool {
             |error| tracing::warn!(%error, "failed to separate a snapshot from the others"),
         )
         .is_ok()
+}
+
+fn traded_marker(entry: &Entry) -> PathBuf {
+    entry.work_dir.join("traded")
+}
+
+/// Deletes the snapshots whose files [`unshare`] has put into data that stays in use after all.
+pub(super) fn evict_traded(local: &Local<'_>, entry: &Entry) {
+    if traded_marker(entry).exists() {
+        cpu_bound(|| local.client.trash().evict_sharing(&entry.subject.entry, &entry.path));
+    }
 }

@@ -82,6 +82,7 @@ async fn undo_operation(
                     patch::apply(local, &mut operation, index).await?;
                 }
                 undo_entry(&operation.entries[index]).await?;
+                snapshots::evict_traded(local, &operation.entries[index]);
             }
         }
         // A download that no task has used can be repeated.
@@ -271,7 +272,8 @@ async fn swap_entry(
     if entry.step == Step::Untouched && entry.patch.is_none_or(|it| it.step == patch::Step::Begin) {
         spared::stage(&entry, &operation.spared).await?;
     }
-    let may_discard = operation.ends_failed_update && copier::check_space(&entry.path, 0).is_err();
+    let is_final = operation.ends_failed_update;
+    let may_discard = is_final && copier::check_space(&entry.path, 0).is_err();
     let mut record = |entry: &Entry| {
         operation.entries[index] = entry.clone();
         operation.save(local)
@@ -287,7 +289,7 @@ async fn swap_entry(
         }
         let is_possible = paths::can_exchange(&entry.path, &entry.staged(), &entry.keep);
         let is_possible = is_possible.map_err(failed(&action))?
-            && Box::pin(snapshots::unshare(local, &entry)).await;
+            && Box::pin(snapshots::unshare(local, &entry, is_final)).await;
         let staged = inode(&entry.staged()).map_err(failed(&action))?;
         if let Some(staged) = staged.filter(|_| is_possible) {
             entry.step = Step::Exchange(staged);

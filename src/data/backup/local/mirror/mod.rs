@@ -12,6 +12,8 @@
 //! A snapshot stores these facts in an index. A later process continues the copy with it, and the next
 //! snapshot creates hard links to the unchanged files. A linked file is replaced, and never written.
 
+mod trade;
+
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -26,6 +28,7 @@ use stead_sys::tree::contents::{self, OnBytes};
 use stead_sys::tree::{Attributes, ChangeTime, Entry, Found, InodeId, Shape, XattrPolicy};
 use stead_trash::Record;
 
+pub(crate) use self::trade::trade;
 use super::entries::{self, Kept};
 
 /// Exceeds the granularity of timestamps, which is 1 s on ext4 with small inodes.
