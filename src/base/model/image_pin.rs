@@ -4,7 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Job, Task, TaskGroup, host_image, job_meta};
+use crate::update_policy::{is_automatic, version};
+use crate::{Job, Task, TaskGroup, host_image, job_meta, project};
 
 /// Maximum number of tasks per job whose images are checked.
 pub const MAX_TASKS: usize = 32;
@@ -43,7 +44,7 @@ impl<'a> ImageName<'a> {
     }
 }
 
-/// An image with a digest that stands for the image in a job file.
+/// An image with a digest or a newer tag that stands for the image in a job file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Pin {
@@ -52,6 +53,28 @@ pub struct Pin {
     /// The image in the job file.
     pub written: String,
     pub image: String,
+}
+
+impl Pin {
+    /// Returns the image that applies once the digest has given way. An update's newer tag stays.
+    #[doc(hidden)]
+    pub fn released(&self) -> &str {
+        let tagged = self.image.split('@').next().unwrap_or_default();
+        let names = ImageName::parse(&self.written).zip(ImageName::parse(tagged));
+        if names.is_some_and(|(old, new)| old.tag != new.tag) { tagged } else { &self.written }
+    }
+}
+
+/// Whether each start of the task checks the registry for a newer image of its tag.
+#[doc(hidden)]
+pub fn pulls_at_start(job: &Job, group: &TaskGroup, task: &Task) -> bool {
+    let name = image_of(task).and_then(ImageName::parse).filter(|it| it.digest.is_empty());
+    let force = task.config.as_ref().and_then(|it| it.get("force_pull"));
+    let keeps_image =
+        task.driver == "podman" || project::is_project(job) || is_automatic(job, group, task);
+    name.is_some_and(|it| {
+        force.is_some_and(|it| it == true || it == "true") || (it.tag == "latest" && !keeps_image)
+    })
 }
 
 /// Returns all tasks of a job.
@@ -77,11 +100,17 @@ pub fn pins(job: &Job) -> Vec<Pin> {
     let pin = |(group, task): (&TaskGroup, &Task)| {
         Some(Pin {
             written: job_meta::written_image(task).text.filter(|it| !it.is_empty())?.to_owned(),
-            image: image_of(task).filter(|image| image.contains('@'))?.to_owned(),
+            image: image_of(task)?.to_owned(),
             group: group.name.clone(),
             task: task.name.clone(),
         })
     };
-    let is_valid = |pin: &Pin| is_same_repository(&pin.written, &pin.image);
+    let is_valid = |pin: &Pin| {
+        let names = ImageName::parse(&pin.written).zip(ImageName::parse(&pin.image));
+        names.is_some_and(|(old, new)| {
+            old.repository == new.repository
+                && (!new.digest.is_empty() || version::is_newer(new.tag, old.tag))
+        })
+    };
     tasks(job).filter_map(pin).filter(is_valid).take(MAX_TASKS).collect()
 }

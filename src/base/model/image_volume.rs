@@ -35,7 +35,7 @@ pub enum Content {
     Unchanged,
     /// Like `Unchanged`, while an allocation can still write. A successor on another node waits.
     InUse,
-    /// Unchanged, with an empty path, while its task runs. Some programs save only when they stop.
+    /// Like `InUse`, with an empty path. Some programs save only when they stop.
     Empty,
     /// The task has changed this path, in which the image has files.
     Hiding(String),
@@ -68,7 +68,7 @@ impl Content {
 pub fn is_unchanged(volume: &HostVolume, node: &Node) -> bool {
     matches!(
         Content::of(node, &volume.namespace, &volume.name),
-        Some(Content::Unchanged | Content::InUse)
+        Some(Content::Unchanged | Content::InUse | Content::Empty)
     )
 }
 

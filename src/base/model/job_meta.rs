@@ -228,7 +228,7 @@ keys! {
     FROM_META = "stead_auto_update_from", written_image(task);
     /// The count of a group that an update of version 0.4.0 or earlier has stopped.
     PAUSED_META = "stead_auto_update_paused", paused_count(group);
-    /// The tasks that leave the images that a restore has set, separated by commas. The key belongs
+    /// The tasks whose held image gives way to a pulled one, separated by commas. The key belongs
     /// to one submission, and is not stored.
     PULLED_META = "stead_pulled_images", pulled_images(job);
 

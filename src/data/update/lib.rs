@@ -5,6 +5,7 @@
 //!   tracks the age of new images, and `companions` keeps the images of one application together.
 //! - `range` decides whether the tags that a task follows have stopped getting images.
 //! - [`spec`] writes digests into a job, and keeps them when the job file is submitted again.
+//! - `hold` decides whether a submission asks for new code instead.
 //! - [`health`] decides whether a deployed update works.
 //! - [`record`] has the journal of the update in progress, and the history of a job.
 
@@ -13,6 +14,7 @@ pub use stead_operation::health;
 mod candidates;
 mod companions;
 pub mod feature;
+mod hold;
 pub mod policy;
 mod range;
 pub mod record;

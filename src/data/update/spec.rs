@@ -30,7 +30,10 @@ fn task_mut<'a>(job: &'a mut Job, group: &str, task: &str) -> Option<&'a mut Tas
 pub fn set_image(job: &mut Job, group: &str, task: &str, image: &str) {
     let Some(task) = task_mut(job, group, task) else { return };
     let Some(old) = image_of(task).map(str::to_owned) else { return };
-    if !old.contains('@') || job_meta::written_image(task).text.is_none_or(str::is_empty) {
+    if job_meta::written_image(task)
+        .text
+        .is_none_or(|it| !is_same_repository(it, &old) && (it.is_empty() || !old.contains('@')))
+    {
         task.meta.insert(FROM_META.to_owned(), old);
     }
     task.config.get_or_insert_default().insert("image".to_owned(), image.into());
@@ -57,7 +60,9 @@ pub fn apply_pins(job: &mut Job, pins: &[Pin]) -> Vec<String> {
                  restore set in place of {written}; hint: to run another image, change `image`, or \
                  use `stead job upgrade`"
             ));
-        } else if project::is_project(job) && image.split('@').next() == Some(submitted.as_str()) {
+        } else if project::is_project(job)
+            && image.split_once('@').is_some_and(|it| it.0 == submitted)
+        {
             // The Compose file has caught up with an update, whose digest was verified.
             set_image(job, group, name, image);
         } else if names.is_some_and(|(old, new)| version::is_newer(old.tag, new.tag)) {

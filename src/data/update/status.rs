@@ -91,10 +91,6 @@ pub fn of(
         (ImageStatus::ERROR, check.error.as_str())
     } else if check.digest == check.running {
         (ImageStatus::CURRENT, "")
-    } else if check.running.is_empty() && !job.is_parent() {
-        let text = "the digest of the running image is unknown, so an update could not be rolled \
-                    back; hint: run `stead job restart`, or add the digest to `image`";
-        (ImageStatus::ERROR, text)
     } else {
         status.available = name.with(&check.tag, "");
         status.available_digest.clone_from(&check.digest);

@@ -114,7 +114,7 @@ pub(super) struct Settings {
     /// File with the secret or signing token of the webhook [default: a generated secret]
     #[arg(long, value_name = "FILE")]
     webhook_secret_file: Option<PathBuf>,
-    /// File with the values of a new app
+    /// File with the values of a new app, or with the HCL variables of job files
     #[arg(long, value_name = "FILE")]
     env_file: Option<PathBuf>,
     /// Domain of a new app; repeatable

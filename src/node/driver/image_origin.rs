@@ -64,9 +64,14 @@ impl Origin {
         Ok(())
     }
 
-    /// Whether the image has files, and other ones than the `earlier` image.
-    pub(crate) fn has_new_files(&self, earlier: &Self) -> bool {
-        self.files.bytes > 0 && self.files != earlier.files
+    /// Whether the image has other files than the `earlier` one. An entrypoint may copy the program
+    /// into an empty path, so there any other image counts.
+    pub(crate) fn may_have_new_files(&self, earlier: &Self) -> bool {
+        if self.files.bytes > 0 {
+            self.files != earlier.files
+        } else {
+            !earlier.image.is_empty() && self.image != earlier.image
+        }
     }
 
     /// Whether `dir` has exactly the image's files. One that cannot be read has not.

@@ -121,25 +121,30 @@ fn image_of<'a>(version: &'a Version, group: &str, task: &str) -> Option<&'a Ima
     version.images.iter().find(|it| it.group == group && it.task == task)
 }
 
+fn pulls_at_start(job: &Job, image: &Image) -> bool {
+    let found = job.group(&image.group).and_then(|it| Some((it, it.task(&image.task)?)));
+    found.is_some_and(|(group, task)| image_pin::pulls_at_start(job, group, task))
+}
+
 /// Whether the start may find another image under the task's tag than the one that has run.
-fn may_move(task: &Task, old: &Image, new: &Image) -> bool {
-    let is_forced =
-        task.config.as_ref().and_then(|it| it.get("force_pull")).is_some_and(|it| *it == true);
+fn may_move(job: &Job, old: &Image, new: &Image) -> bool {
     let has_tag =
         image_pin::ImageName::parse(&new.reference).is_some_and(|it| it.digest.is_empty());
-    has_tag && (is_forced || (new.id.is_empty() && !old.id.is_empty()))
+    has_tag && (pulls_at_start(job, new) || (new.id.is_empty() && !old.id.is_empty()))
 }
 
 /// Returns the tasks of the `replaced` groups that have another image, command or commit.
-pub(crate) fn renewed(part: &Part, replaced: &BTreeSet<String>, is_commit: bool) -> Tasks {
-    let before = part.before.as_ref().filter(|it| !is_commit && commit(it) == commit(&part.after));
+pub(crate) fn renewed(part: &Part, replaced: &BTreeSet<String>, is_all_new: bool) -> Tasks {
+    let before = part.before.as_ref().filter(|it| !is_all_new && commit(it) == commit(&part.after));
     let is_known = |group: &str, task: &Task| {
         let old = before?.job.group(group)?.task(&task.name)?;
         let images =
             image_of(before?, group, &task.name).zip(image_of(&part.after, group, &task.name));
         Some(
             program(old) == program(task)
-                && images.is_none_or(|(old, new)| old.is_same(new) && !may_move(task, old, new)),
+                && images.is_none_or(|(old, new)| {
+                    old.is_same(new) && !may_move(&part.after.job, old, new)
+                }),
         )
     };
     image_pin::tasks(&part.after.job)
@@ -199,16 +204,19 @@ pub(crate) async fn keep_images(cx: &Changes, store: &Store, images: &[Image], s
 }
 
 /// Gives the tasks of an earlier `version` exactly its images, where the `running` ones differ. A
-/// tag may have moved since. Fails if it would then select the running image.
+/// tag may have moved since, or may move at the start of the `restarted` groups. Fails if it would
+/// select the running image.
 pub(crate) async fn select_images(
     cx: &Changes,
     store: &Store,
     version: &mut Version,
     running: &[Image],
+    restarted: &BTreeSet<String>,
     on: Option<&NodeId>,
 ) -> NodeApiResult<()> {
     for mut image in version.images.clone() {
-        let other = image.find_in(running);
+        let may_move = restarted.contains(&image.group) && pulls_at_start(&version.job, &image);
+        let other = image.find_in(running).filter(|it| !(may_move && it.is_same(&image)));
         if other.is_some_and(|it| it.is_same(&image)) {
             continue;
         }
@@ -217,7 +225,15 @@ pub(crate) async fn select_images(
         else {
             continue;
         };
-        match remote::select_image(&cx.backups, &node(store, id)?, task, &image.id).await {
+        match remote::select_image(
+            &cx.backups,
+            &node(store, id)?,
+            task,
+            &image.id,
+            pulls_at_start(&version.job, &image),
+        )
+        .await
+        {
             Ok(Some(reference)) => image.reference = reference,
             Err(error) if error.kind == ErrorKind::Unavailable => return Err(error),
             _ if other.is_none_or(|it| it.reference != image.reference) => {}

@@ -19,7 +19,7 @@ use stead_view::{TrashEntry, short_image};
 
 use crate::code::NODE_TIMEOUT;
 use crate::journal::COPY_PREFIX;
-use crate::{Changes, copies, data, journal, node};
+use crate::{Changes, copies, data, journal, node, variables};
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 const BACKUPS_TIMEOUT: Duration = Duration::from_secs(20);
@@ -139,12 +139,20 @@ fn of_job(session: &Session) -> NodeApiResult<Vec<Event>> {
         !job.stop && job.task_groups.iter().all(|it| !it.meta.contains_key(PAUSED_META))
     });
     all.order_by_key(|job| std::cmp::Reverse(job.version));
+    let inputs = |version: u64| {
+        let before = all.iter().find(|it| it.version < version)?.version;
+        variables::describe_inputs(
+            state.job_submission(key, before)?,
+            state.job_submission(key, version)?,
+        )
+    };
     let events = all.iter().map(|job| Event {
         version: Some(job.version),
         time: job.submit_time.0 / NANOS_PER_SECOND,
         cause: Image::all(job)
             .iter()
             .map(|it| short_image(&it.reference))
+            .chain(inputs(job.version))
             .collect::<Vec<_>>()
             .join(", "),
         has_failed: failed.contains(&(job.create_index, job.version)),
@@ -187,9 +195,10 @@ pub(crate) async fn backups(session: &Session) -> Vec<Event> {
 pub(crate) async fn list(cx: &Changes, session: &Session) -> NodeApiResult<Vec<Event>> {
     let record = Record::read(&session.store, &session.key)?;
     let mut all = History::read(cx, session, &record).await?.versions;
-    for backup in backups(session).await {
-        let at = all.iter().position(|it| it.time <= backup.time).unwrap_or(all.len());
-        all.insert(at, backup);
+    for other in [backups(session).await, variables::events(&session.store, &session.key)?].concat()
+    {
+        let at = all.iter().position(|it| it.time <= other.time).unwrap_or(all.len());
+        all.insert(at, other);
     }
     Ok(all)
 }

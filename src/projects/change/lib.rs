@@ -19,6 +19,7 @@ mod data;
 mod feature;
 mod finish;
 mod history;
+mod holds;
 pub mod journal;
 mod neighbours;
 mod propose;
@@ -28,6 +29,7 @@ mod review;
 mod run;
 mod snapshot;
 mod undo;
+mod variables;
 mod verdict;
 
 pub use self::copies::LEFTOVERS;

@@ -35,6 +35,17 @@ async fn proposal(
         (None, Some(derived)) => {
             (Origin::Up, session.draft_derived(record, edit, derived).await?, Vec::new())
         }
+        (None, None) if let Some(registration) = &request.registration => {
+            let draft = session.admit(registration).await?;
+            if stead_model::project::is_project(&draft.version.job) || record.current().is_some() {
+                return Err(fail(
+                    ErrorKind::Invalid,
+                    "invalid job: expected one that is no project",
+                )
+                .into());
+            }
+            (Origin::JobFile, draft, Vec::new())
+        }
         (None, None) => {
             let draft = Box::pin(session.draft_with(record, edit, request.login.as_ref())).await?;
             (Origin::Edit, draft, Vec::new())
@@ -49,6 +60,7 @@ async fn proposal(
             _ => cause(&preview),
         };
     }
+    let section = if origin == Origin::JobFile { "jobs" } else { "projects" };
     let proposal = Proposal {
         id: ids::uuid(),
         origin,
@@ -57,7 +69,7 @@ async fn proposal(
         points,
         keeps_failure: request.keeps_failure,
         wait_seconds: request.wait_seconds,
-        page: format!("projects/{}@{}", session.key.id, session.key.namespace),
+        page: format!("{section}/{}@{}", session.key.id, session.key.namespace),
         ..Proposal::default()
     };
     Ok((Plan { preview, restarts, notes, ..plan }, Some(proposal)))

@@ -127,10 +127,14 @@ pub(crate) async fn review(
                 && (journal.data.exists() || parts().any(Part::restricts))
         }
         Origin::Edit => may_judge && has_worked,
-        Origin::Undo | Origin::Restore | Origin::JobFile | Origin::StateSnapshot => false,
+        Origin::JobFile => {
+            may_judge && parts().all(|it| it.before.as_ref().is_some_and(|it| !it.job.stop))
+        }
+        Origin::Undo | Origin::Restore | Origin::StateSnapshot => false,
     };
-    journal.progress.is_judged =
-        journal.rolls_back || (starts && (proposal.is_unattended() || origin == Origin::Undo));
+    journal.progress.is_judged = journal.rolls_back
+        || (starts && (proposal.is_unattended() || origin == Origin::Undo))
+        || (origin == Origin::JobFile && starts && !plan.new_code.is_empty());
     if journal.rolls_back && restartable.is_some() {
         proposal.parts[0].before = restartable;
     }
@@ -207,7 +211,8 @@ impl Review<'_> {
         let (record, replaced) = (Record::read(store, &key)?, code::replaced(store, part)?);
         let mut scope = self.scope(&part.after.job);
         code::resolve(cx, store, part, &replaced, scope.nodes.first()).await;
-        let renewed = code::renewed(part, &replaced, self.origin == Origin::Commit);
+        let renewed =
+            code::renewed(part, &replaced, matches!(self.origin, Origin::Commit | Origin::JobFile));
         let (job, mut volumes) = (&part.after.job, Vec::new());
         scope.renewed = renewed.iter().map(|it| it.0.clone()).collect();
         if let Some(before) = &part.before {

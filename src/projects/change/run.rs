@@ -314,6 +314,7 @@ impl Run<'_> {
                     store,
                     &mut before,
                     &part.after.images,
+                    &(&(&scope.renewed | &scope.halted) | &scope.stopped),
                     scope.nodes.first(),
                 )
                 .await?;
@@ -416,6 +417,7 @@ impl Run<'_> {
                         store,
                         &mut before,
                         &part.after.images,
+                        &scope.stopped,
                         scope.nodes.first(),
                     )
                     .await?;

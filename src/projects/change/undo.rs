@@ -92,9 +92,24 @@ pub(crate) async fn draft(
     }
     draft.version.images = images;
     let nodes = data::nodes(&session.store, &draft.version.job);
-    code::select_images(cx, &session.store, &mut draft.version, &today.images, nodes.first())
-        .await?;
+    let restarted = restarted(&draft.version.job, &today.job, &points);
+    code::select_images(
+        cx,
+        &session.store,
+        &mut draft.version,
+        &today.images,
+        &restarted,
+        nodes.first(),
+    )
+    .await?;
     Ok((target, Some((draft, points))))
+}
+
+/// Returns the groups that an undo to the `old` job may start again.
+fn restarted(old: &Job, today: &Job, points: &[Point]) -> std::collections::BTreeSet<String> {
+    let all = !points.is_empty() || old.meta != today.meta || today.stop;
+    let groups = old.task_groups.iter().filter(|it| all || today.group(&it.name) != Some(it));
+    groups.map(|it| it.name.clone()).collect()
 }
 
 /// Returns the undo of a change that has done nothing but open the app, as `-public` does.

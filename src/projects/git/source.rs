@@ -13,6 +13,9 @@ use crate::dockerfile;
 use crate::fetch::Checkout;
 
 const MAX_JOBS: usize = 100;
+const VARS_SUFFIX: &str = ".vars.hcl";
+/// The variable file of all jobs in a folder.
+const SHARED_VARS: &str = "stead.vars.hcl";
 
 /// The files that a repository deploys, by their path from its top.
 pub(crate) enum Source {
@@ -187,13 +190,40 @@ impl Host for JobFiles<'_> {
     }
 }
 
+/// Returns the inputs of a job file: the [`SHARED_VARS`] beside it, then its own `NAME.vars.hcl`,
+/// then the repository's `values`. Each may set variables that only other jobs declare.
+fn inputs(
+    checkout: &Checkout,
+    path: &Path,
+    values: &BTreeMap<String, String>,
+) -> Result<Inputs, String> {
+    let own = path.file_name().unwrap_or_default().to_string_lossy();
+    let own = format!("{}{VARS_SUFFIX}", own.trim_end_matches(".hcl").trim_end_matches(".nomad"));
+    let mut inputs = Inputs { strict: false, ..Inputs::default() };
+    for path in [SHARED_VARS, &own].map(|it| path.with_file_name(it)) {
+        let name = path.display().to_string();
+        let bytes = checkout.read(&path, MAX_SOURCE).map_err(|cause| format!("{name}: {cause}"))?;
+        inputs.var_files.extend(bytes.map(|bytes| stead_jobspec::Source { name, bytes }));
+    }
+    inputs.vars.extend(
+        values
+            .iter()
+            .map(|(name, value)| format!("{}={value}", name.trim_start_matches("NOMAD_VAR_"))),
+    );
+    Ok(inputs)
+}
+
 /// Parses a job file, and returns the job with its text.
-pub(crate) fn job(checkout: &Checkout, path: &Path) -> Result<(Value, String), String> {
+pub(crate) fn job(
+    checkout: &Checkout,
+    path: &Path,
+    values: &BTreeMap<String, String>,
+) -> Result<(Value, String), String> {
     let name = path.display().to_string();
     let bytes = checkout.read(path, MAX_SOURCE).map_err(|cause| format!("{name}: {cause}"))?;
     let file = stead_jobspec::Source { name, bytes: bytes.unwrap_or_default() };
     let host = JobFiles { checkout, directory: path.parent().unwrap_or(path) };
-    let job = stead_jobspec::parse(&file, &Inputs::default(), &host);
+    let job = stead_jobspec::parse(&file, &inputs(checkout, path, values)?, &host);
     let job = job.map_err(|error| stead_jobspec::format_error(&error))?;
     Ok((job, String::from_utf8_lossy(&file.bytes).into_owned()))
 }

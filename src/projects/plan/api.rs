@@ -21,6 +21,7 @@ routes! {
     prepare_run() = PUT "changes/snapshot" -> Started;
     changes() = GET "changes" -> Vec<Progress>;
     history() = GET "changes/history" -> Vec<Event>;
+    holds() = GET "changes/holds" -> Vec<crate::hold::Hold>;
 }
 
 /// The body of [`plan_change`] and [`start_change`].
@@ -30,6 +31,8 @@ pub struct Request {
     pub edit: Edit,
     /// The job that `compose up` has derived from a directory, which the leader cannot read.
     pub derived: Option<Derived>,
+    /// Replaces the edit with a job file, as the body of a `PUT /v1/jobs`.
+    pub registration: Option<Value>,
     /// Replaces the edit, apart from its expected version.
     pub undo: Option<Undo>,
     /// Switches a login, without a change of the files.
@@ -167,7 +170,7 @@ pub struct Offer {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Event {
-    /// `None` for a backup.
+    /// `None` for a backup, and for the change of a variable.
     pub version: Option<u64>,
     /// Empty for a version.
     pub backup: String,

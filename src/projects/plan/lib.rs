@@ -15,6 +15,7 @@ pub mod api;
 pub mod clients;
 pub mod compare;
 pub mod data;
+pub mod hold;
 pub mod point;
 mod ports;
 mod rights;

@@ -121,9 +121,11 @@ pub fn decide(origin: Origin, risks: &[Risk], consent: &Consent, caution: Cautio
         // No release has updated an app without its snapshot.
         (_, Origin::Update) if risks.iter().any(|it| it.kind == Kind::NoWayBack) => true,
         (_, Origin::Commit | Origin::Update) => caution.setting.unwrap_or(caution.is_new),
-        (_, Origin::Up | Origin::Edit | Origin::Undo) => caution.setting == Some(true),
-        // These show their risks in their own plan, or as Nomad's warnings.
-        (_, Origin::Restore | Origin::JobFile | Origin::StateSnapshot) => false,
+        (_, Origin::Up | Origin::Edit | Origin::Undo | Origin::JobFile) => {
+            caution.setting == Some(true)
+        }
+        // These show their risks in their own plan.
+        (_, Origin::Restore | Origin::StateSnapshot) => false,
     };
     if is_held { Decision::Hold } else { Decision::Alert }
 }

@@ -365,7 +365,7 @@ impl ImageApi for LocalImageApi {
         async move {
             let wanted = pull_request(request)?;
             self.events(|store, progress| async move {
-                store.ensure(&wanted, &progress).await.map(|image| vec![image])
+                store.note_request(vec![store.ensure(&wanted, &progress).await?])
             })
             .await
         }
@@ -400,7 +400,7 @@ impl ImageApi for LocalImageApi {
                 return Err(NodeApiError { kind: ErrorKind::Invalid, text });
             }
             self.events(|store, progress| async move {
-                store.load(&path, name.as_ref(), &progress).await
+                store.note_request(store.load(&path, name.as_ref(), &progress).await?)
             })
             .await
         }
@@ -424,7 +424,7 @@ impl ImageApi for LocalImageApi {
             }
             drop(archive);
             self.events(|store, progress| async move {
-                store.load_upload(upload, name.as_ref(), &progress).await
+                store.note_request(store.load_upload(upload, name.as_ref(), &progress).await?)
             })
             .await
         }

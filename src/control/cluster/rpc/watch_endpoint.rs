@@ -145,8 +145,13 @@ pub async fn placed_services(
             query.concerns(it) && (!it.is_client_terminal() || (is_retried(it) && is_wanted(it)))
         };
         let mut placed: Vec<_> = state.allocs().filter(|it| is_placed(it)).collect();
-        placed.order_by_key(|it| is_last_resort(it));
-        let mut provided = BTreeSet::new();
+        // The members of one job may need each other to become healthy.
+        let reader = query.reader.as_ref().and_then(|id| state.alloc(id)).map(|it| it.job_key());
+        let is_doubted = |it: &Allocation| {
+            reader.as_ref().is_some_and(|key| *key != it.job_key()) && is_unproven(state, it)
+        };
+        placed.order_by_key(|it| (is_last_resort(it), is_doubted(it)));
+        let (mut provided, mut proven) = (BTreeSet::new(), BTreeSet::new());
         for (alloc, host) in
             placed.into_iter().filter_map(|it| Some((it, state.node(&it.node_id)?)))
         {
@@ -163,6 +168,11 @@ pub async fn placed_services(
             if is_last_resort(alloc) {
                 resolved.services.retain(|it| !provided.contains(&it.name));
             } else {
+                if is_doubted(alloc) {
+                    resolved.services.retain(|it| !proven.contains(&it.name));
+                } else if !is_unproven(state, alloc) {
+                    proven.extend(resolved.services.iter().map(|it| it.name.clone()));
+                }
                 provided.extend(resolved.services.iter().map(|it| it.name.clone()));
             }
             if query.namespace.is_some() {
@@ -186,6 +196,23 @@ fn is_retried(alloc: &Allocation) -> bool {
     alloc.client_status == ClientStatus::Failed
         && alloc.next_allocation.is_empty()
         && (is_system || reschedule::due(alloc).is_some())
+}
+
+/// Whether a deployment has started `alloc`, and it has never been healthy.
+fn is_unproven(state: &State, alloc: &Allocation) -> bool {
+    let is_new = state
+        .deployment(&alloc.deployment_id)
+        .is_some_and(|it| it.create_index <= alloc.create_index);
+    // A slow start may succeed after its deadline.
+    let has_recovered = || {
+        !alloc.services.is_empty()
+            && alloc.services.iter().all(|it| it.status == stead_model::CheckStatus::Success)
+            && alloc.task_states.values().all(|it| it.restarts == 0)
+    };
+    match alloc.deployment_status.as_ref().and_then(|it| it.healthy) {
+        Some(is_healthy) => !is_healthy && !has_recovered(),
+        None => is_new,
+    }
 }
 
 /// Whether `alloc` is listed only if a service has no other instance: it has failed, or is an

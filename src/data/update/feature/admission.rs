@@ -5,7 +5,7 @@ use stead_model::{Job, project};
 use stead_project::Record;
 
 use super::{Updates, read_record};
-use crate::{policy, spec};
+use crate::{hold, policy, spec};
 
 /// Gives `job` the recorded digests. Returns warnings, or the reasons to refuse the job.
 pub(crate) fn pin_images(
@@ -40,11 +40,13 @@ pub(crate) fn pin_images(
         None => record()?.pins,
     };
     pins.extend(renamed(job, last.as_ref(), &pins));
-    if let Some(pulled) = job.meta.remove(spec::PULLED_META) {
-        let tried = record()?.tried;
-        let is_from_update = |pin: &spec::Pin| tried.iter().any(|it| pin.image.ends_with(it));
-        pins.retain(|pin| is_from_update(pin) || pulled.split(',').all(|task| task != pin.task));
-    }
+    let pulled = job.meta.remove(spec::PULLED_META).unwrap_or_default();
+    pins.retain_mut(|pin| {
+        if hold::ends(pin, job, last.as_ref(), pulled.split(',').any(|it| it == pin.task)) {
+            pin.image = pin.released().to_owned();
+        }
+        pin.image != pin.written
+    });
     // Beside a stored job, the plan names a downgrade as a risk.
     pins.retain(|pin| {
         let submitted =

@@ -72,12 +72,14 @@ impl Finder<'_> {
                 ..Found::default()
             });
         }
-        let (tags, list_error) = self.followed_tags(follow, query.urgency).await?;
+        let (tags, list_error) = self.followed_tags(follow, query).await?;
         let tag = self.highest(self.name.tag, &tags, follow).await?.unwrap_or(self.name.tag);
         let digest = self.resolve(tag, "").await?;
         let stored = self.store.stored_digest(self.request);
         let stored = stored.filter(|(id, _)| self.running.is_none_or(|running| running == *id));
         let running = self.name.digest.parse().ok().or_else(|| stored.map(|(_, digest)| digest));
+        // The tag may have moved on the node since the task started.
+        let running = running.or_else(|| self.store.digest_of(self.request, &self.running?));
         let mut found = Found {
             running: running.map(|digest| digest.to_string()).unwrap_or_default(),
             tag: tag.to_owned(),
@@ -92,6 +94,10 @@ impl Finder<'_> {
                 (own, _) => own,
             };
             found.is_current = id.is_none() || (tag == self.name.tag && id == own);
+            // A loaded image has no digest, but its ID shows that it is the registry's.
+            if running.is_none() && id.is_some() && found.is_current {
+                found.running.clone_from(&found.digest);
+            }
             found.image_id = id.map(|id| id.to_string()).unwrap_or_default();
         }
         // A mirror can prove that a newer version exists, but not that none does.
@@ -115,12 +121,18 @@ impl Finder<'_> {
     async fn followed_tags(
         &self,
         follow: &Follow,
-        urgency: Urgency,
+        query: &Query,
     ) -> NodeApiResult<(Vec<String>, Option<NodeApiError>)> {
         if *follow == Follow::Digest {
             return Ok((Vec::new(), None));
         }
-        let error = match self.list(urgency == Urgency::Scheduled).await {
+        let listed = if query.is_initial {
+            let name = registry_name(&self.name.with(self.name.tag, ""))?;
+            self.cache.lists.above_soon(self.store, &name, &self.request.auth).await
+        } else {
+            self.list(query.urgency == Urgency::Scheduled).await
+        };
+        let error = match listed {
             Ok(tags) => return Ok((tags, None)),
             Err(error) => error,
         };

@@ -121,7 +121,8 @@ impl Resolver<'_> {
                 image: service.image.as_str().to_owned(),
                 config: platform.into_iter().map(|it| ("platform".to_owned(), it.into())).collect(),
             };
-            let query = Query { source, urgency: Urgency::Scheduled, known: Vec::new() };
+            let query =
+                Query { source, urgency: Urgency::Scheduled, known: Vec::new(), is_initial: true };
             checks.push(node::check(self.cx, node, query, range.unwrap_or(own)));
         }
         let found = tokio::time::timeout(TIMEOUT, try_join_all(checks)).await;

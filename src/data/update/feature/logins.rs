@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use serde_json::{Value, json};
+use stead_alert::{Alert, Event};
 use stead_feature::calls::within;
 use stead_feature::{Context, NodeMethod, RpcError, ServedBy, Store, fail};
 use stead_http::node_api::NodeApiResult;
@@ -37,7 +38,7 @@ pub(super) fn list(store: &Store) -> NodeApiResult<Value> {
     Ok(all.iter().map(|it| json!({ "Registry": it.registry, "Username": it.username })).collect())
 }
 
-/// Stores a login unless its registry rejects it, because it would fail pulls of public images too.
+/// Stores a login unless its registry rejects it.
 pub(super) async fn put(cx: &Context, mut login: ClusterLogin) -> NodeApiResult<Value> {
     login.registry = parse(&login.registry)?;
     let ClusterLogin { registry, username, password, .. } = &login;
@@ -70,6 +71,21 @@ pub(super) async fn remove(store: &Store, registry: &str) -> NodeApiResult<()> {
     store.delete(&path(&registry)).await
 }
 
+/// Sends one alert for each version of a login that a registry rejects.
+pub(super) async fn report(cx: &super::Updates, registry: &str) -> NodeApiResult<()> {
+    let registry = parse(registry)?;
+    let key = stead_model::VariableKey::new(
+        stead_model::acl::MAINTENANCE_NAMESPACE,
+        path(&registry).as_str(),
+    );
+    let version = cx.store()?.0.state().variable(&key).map_or(0, |it| it.metadata.modify_index);
+    let title = format!("The registry {registry} rejects its stored login");
+    let detail = "Public images are still pulled, but private ones are not.\nRun `stead image login` with a new token.";
+    let alert = Alert::new(Event::UpdateFailed, &format!("registry {registry}"), &title, detail);
+    cx.alerts.notify(alert, &version.to_string()).await;
+    Ok(())
+}
+
 pub(super) fn node_method() -> NodeMethod {
     NodeMethod::new(METHOD, ServedBy::AnyServer, |server, _, (): ()| {
         std::future::ready(all(&Store(server)).map_err(|it| RpcError::new(it.kind, it.text)))
@@ -92,6 +108,14 @@ pub(super) fn provide(cx: &Arc<Context>) {
     let Some(node) = &cx.node else { return };
     let Some(images) = node.images() else { return };
     // The context owns the store.
+    let weak = Arc::downgrade(cx);
+    images.on_rejected_login(Box::new(move |registry| {
+        let (Some(cx), registry) = (weak.upgrade(), registry.to_owned()) else { return };
+        cx.tasks.clone().spawn("registry login", async move {
+            // The node's log has it too.
+            drop(cx.call_leader::<Value>("updates/login", &registry, VERIFY_TIMEOUT).await);
+        });
+    }));
     let (cx, last) = (Arc::downgrade(cx), Arc::new(Mutex::new(Vec::new())));
     images.use_logins(Box::new(move || {
         let (cx, last) = (cx.upgrade(), Arc::clone(&last));

@@ -59,6 +59,9 @@ pub(super) struct Query {
     /// The tags and digests of the earlier results that may still be deployed.
     #[serde(default)]
     pub known: Vec<(String, String)>,
+    /// Whether an installation waits, for which a part of a long tag list is enough.
+    #[serde(default)]
+    pub is_initial: bool,
 }
 
 /// The response of `PUT /v1/client/updates/check`.
@@ -161,12 +164,15 @@ pub(super) async fn serve_hold(cx: &Updates, body: &[u8]) -> NodeApiResult<()> {
     let store = image_store(cx)?;
     let (source, images): (Source, Vec<String>) = decode(body)?;
     let mut access = Access::of(cx, &source).await?;
-    for image in &images {
+    for (index, image) in images.iter().enumerate() {
         let mut held = access.hold(cx, store, image).await;
         if access.falls_back(held.as_ref().err()) {
             held = access.hold(cx, store, image).await;
         }
-        held?;
+        // The others are for a rollback. A registry may have deleted them.
+        if index + 1 == images.len() {
+            held?;
+        }
     }
     Ok(())
 }

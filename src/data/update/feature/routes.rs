@@ -32,6 +32,8 @@ pub(super) const ALL: &[Route<Updates>] = routes! { |cx: Updates, r|
     Put "registry-logins", Management, Leader => respond(&logins::put(cx, decode(r.body)?).await?);
     Delete "registry-logins", Management, Leader =>
         respond(&logins::remove(&cx.store()?, r.param("registry")).await?);
+    Put "node-call/updates/login", Management, Leader
+        => respond(&logins::report(cx, &decode::<String>(r.body)?).await?);
     Put "client/updates/check", Management, Node => respond(&node::serve_check(cx, r.body).await?);
     Put "client/updates/hold", Management, Node => respond(&node::serve_hold(cx, r.body).await?);
     Put "client/updates/release", Management, Node => {

@@ -21,6 +21,9 @@ const MAX_LISTS: usize = 256;
 const REUSE_PER_PAGE: Duration = Duration::from_mins(5);
 /// Longest time for which a list is reused or continued.
 const MAX_AGE: Duration = Duration::from_hours(6);
+/// The times of the two listings of [`TagLists::above_soon`].
+const SHORT_LIST_TIME: Duration = Duration::from_secs(2);
+const SKIPPED_LIST_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 struct Listing {
@@ -70,6 +73,34 @@ impl TagLists {
             timeout.as_secs()
         );
         within(timeout, late, work).await?
+    }
+
+    /// Like [`Self::above`], but in a long list skips to the tag of `name`, and may not reach the end.
+    /// The first scheduled check finds the tags that this misses.
+    pub(super) async fn above_soon(
+        &self,
+        store: &Store,
+        name: &Name,
+        auth: &Auth,
+    ) -> NodeApiResult<Vec<String>> {
+        if let Ok(all) =
+            tokio::time::timeout(SHORT_LIST_TIME, self.above(store, name, auth, true, MAX_AGE))
+                .await
+        {
+            return all;
+        }
+        let own = name.tag().unwrap_or_default();
+        let (mut rest, keep) = (TagList::after(own), |tag: &str| version::is_newer(tag, own));
+        let listed =
+            tokio::time::timeout(SKIPPED_LIST_TIME, store.list_tags(name, auth, &mut rest, &keep))
+                .await;
+        if rest.pages == 0 || matches!(listed, Ok(Err(_))) {
+            return self.above(store, name, auth, true, MAX_AGE).await;
+        }
+        if let Ok(first) = self.slot(name, auth).try_lock() {
+            rest.tags.extend(first.list.tags.clone());
+        }
+        Ok(rest.tags)
     }
 
     fn slot(&self, name: &Name, auth: &Auth) -> Slot {

@@ -10,7 +10,7 @@ use stead_model::project::{directory, groups_by_task, is_project};
 use stead_sys::escape::ShellWord;
 use stead_view::git::{Deployment, Repository};
 
-use super::status;
+use super::{job_file, status};
 use crate::alloc::lines::Times;
 use crate::change::history::{self, HistoryArgs, UndoArgs};
 use crate::client::Client;
@@ -139,6 +139,8 @@ pub(super) struct App<'a> {
     pub(super) job: JobRef,
     /// Has version 0 if an earlier release started the app without storing it.
     pub(super) view: View,
+    /// The job, unless it is that of a project.
+    pub(super) file: Option<Job>,
 }
 
 impl<'a> App<'a> {
@@ -146,7 +148,11 @@ impl<'a> App<'a> {
         let (client, job) = (connection.client(), job_of(name, connection));
         let record = Record { client: &client, job: &job };
         let deployed = client.find::<Job>(job.at(v1::job).read_as()).await;
+        let file = deployed.clone().filter(|it| !is_project(it));
         let mut view = match record.view(&[]).await {
+            _ if let Some(job) = &file => {
+                View { summary: job_file::summary(job), ..View::default() }
+            }
             Err(error) if matches!(error.status, Some(400 | 404)) => {
                 unstored(record, deployed.as_ref()).await?
             }
@@ -157,7 +163,7 @@ impl<'a> App<'a> {
             let names = groups_by_task(deployed).into_keys();
             view.services = names.map(|name| (name.to_owned(), Vec::new())).collect();
         }
-        Ok(Self { connection, client, job, view })
+        Ok(Self { connection, client, job, view, file })
     }
 
     /// Returns the repository that the app follows, unless that was removed.
@@ -217,6 +223,9 @@ impl<'a> App<'a> {
         if words.len() == 1 {
             words.push("sh".to_owned());
         }
+        if self.file.is_some() {
+            return Box::pin(exec::run_in_job(&self.client, &self.job, &words, process)).await;
+        }
         Box::pin(exec::run_in(&self.job.id, words, process, self.connection)).await
     }
 
@@ -227,10 +236,13 @@ impl<'a> App<'a> {
         whole: fn(Named<Waiting>) -> project::Command,
         Control { services, waiting }: Control,
     ) -> Outcome {
+        self.check_services(&services)?;
+        if self.file.is_some() {
+            return job_file::control(self, verb, &services, &waiting).await;
+        }
         if services.is_empty() {
             return self.change(whole(Named { name: self.job.id.clone(), args: waiting })).await;
         }
-        self.check_services(&services)?;
         self.check_started()?;
         let mut words = vec!["compose", "-p", &self.job.id, verb, "--"];
         words.extend(services.iter().map(String::as_str));
@@ -238,6 +250,9 @@ impl<'a> App<'a> {
     }
 
     async fn change(&self, command: project::Command) -> Outcome {
+        if self.file.is_some() {
+            return Err(job_file::refusal(self));
+        }
         if self.view.summary.version.number == 0 {
             return Err(Failure::new(format!("App \"{}\" has no stored files", self.job.id))
                 .hint("run `stead compose up -d` in its directory once"));
@@ -265,6 +280,9 @@ impl<'a> App<'a> {
     }
 
     async fn delete(&self, args: Named<Delete>) -> Outcome {
+        if self.file.is_some() {
+            return job_file::delete(self, &args.args).await;
+        }
         let code = self.change(project::Command::Delete(args)).await?;
         if let Ok(Some(Repository { name, .. })) = self.repository().await {
             output::note(format!(
@@ -276,7 +294,7 @@ impl<'a> App<'a> {
     }
 
     /// Runs another command, with the defaults of its other flags.
-    async fn delegate(&self, words: &[&str]) -> Outcome {
+    pub(super) async fn delegate(&self, words: &[&str]) -> Outcome {
         let parsed = crate::Cli::try_parse_from(["stead"].iter().chain(words));
         match parsed.map_err(|it| Failure::new(it.to_string()))?.command {
             crate::Command::Compose(it) => Box::pin(compose::run(*it, self.connection)).await,
@@ -295,7 +313,7 @@ async fn unstored(
     let name = ShellWord(&job.id);
     let missing = Failure::new(format!("No app \"{}\" is installed", job.id));
     let hint = match deployed {
-        Some(stored) if is_project(stored) => {
+        Some(stored) => {
             let mut view = View::default();
 
             view.summary.name.clone_from(&job.id);
@@ -305,7 +323,7 @@ async fn unstored(
             view.summary.source = Source::Directory { path };
             return Ok(view);
         }
-        Some(_) => format!("it comes from a job file; see `stead job status {name}`"),
+
         None if client.find(job.at(v1::repository)).await.is_some() => {
             format!("`stead git status {name}` shows what its repository has deployed")
         }

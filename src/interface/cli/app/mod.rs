@@ -3,6 +3,7 @@
 mod index;
 mod install;
 mod installed;
+mod job_file;
 mod status;
 
 use serde_json::{Value, json};

@@ -7,12 +7,14 @@ use stead_api_client::v1;
 use stead_compose::calls;
 use stead_compose::record::Summary;
 use stead_model::container::{Container, Health, State};
+use stead_model::{Job, JobType, project};
 use stead_view::access::{AccessReport, Address, Audience};
 use stead_view::git::Deployment;
 use stead_view::status::CheckStatus;
 use stead_view::{IngressRoute, IngressStatus, JobReport};
 
 use super::installed::App;
+use super::job_file;
 use crate::alloc::checks;
 use crate::client::Client;
 use crate::compose::{find_containers, ps, unplaced};
@@ -34,6 +36,8 @@ struct Cluster {
 /// The current state of one app.
 struct Status<'a> {
     summary: &'a Summary,
+    /// The job, unless it is that of a project.
+    file: Option<&'a Job>,
     containers: Vec<Container>,
     routes: Vec<&'a IngressRoute>,
     access: Vec<&'a Address>,
@@ -54,6 +58,7 @@ impl Cluster {
         &'a self,
         client: &Client,
         summary: &'a Summary,
+        file: Option<&'a Job>,
     ) -> Result<Status<'a>, Failure> {
         let job = JobRef { namespace: summary.namespace.clone(), id: summary.name.clone() };
         let is_own = |namespace: &str, id: &str| namespace == job.namespace && id == job.id;
@@ -66,7 +71,15 @@ impl Cluster {
         let problems = problems.map(|it| it.message.as_str()).collect();
         let routes = routes.iter().filter(|it| is_own(&it.namespace, &it.job_id)).collect();
         let access = self.ingress.of_job(&summary.namespace, &summary.name).collect();
-        Ok(Status { summary, containers, routes, access, problems, unplaced: groups.map(unplaced) })
+        Ok(Status {
+            summary,
+            file,
+            containers,
+            routes,
+            access,
+            problems,
+            unplaced: groups.map(unplaced),
+        })
     }
 }
 
@@ -94,6 +107,13 @@ impl Status<'_> {
         let rules = [
             (self.summary.is_stopped, "stopped"),
             (self.unplaced.is_some() || any(is_failing), "failing"),
+            (self.file.is_some_and(Job::is_parent), "scheduled"),
+            (self.file.is_some_and(|it| it.task_groups.iter().all(|it| it.count == 0)), "stopped"),
+            (
+                self.file.is_some_and(|it| matches!(it.kind, JobType::Batch | JobType::Sysbatch))
+                    && !any(|it| it.state != State::Exited),
+                "complete",
+            ),
             (self.containers.is_empty() || any(is_starting), "starting"),
             (any(|it| it.state == State::Sleeping), "sleeping"),
             (!any(|it| it.state == State::Running), "stopped"),
@@ -101,6 +121,10 @@ impl Status<'_> {
             (self.routes.iter().any(|it| !it.is_ready()), "unreachable"),
         ];
         rules.into_iter().find(|rule| rule.0).map_or("running", |rule| rule.1)
+    }
+
+    fn source(&self) -> String {
+        self.file.map_or_else(|| describe_source(&self.summary.source), job_file::describe_source)
     }
 
     fn addresses(&self) -> Vec<String> {
@@ -116,6 +140,7 @@ impl Status<'_> {
     fn json(&self) -> Value {
         let mut json = json!(self.summary);
         json["Status"] = self.word().into();
+        json["IsJobFile"] = self.file.is_some().into();
         json["Addresses"] = self.addresses().into();
         json["Access"] = json!(self.access);
         json["Containers"] = json!(self.containers);
@@ -126,14 +151,24 @@ impl Status<'_> {
 pub(super) async fn list(client: &Client, format: &OutputFormat) -> Outcome {
     let (apps, cluster) =
         (client.call(calls::projects(), CONTEXT).await?, Cluster::read(client).await?);
+    let mut apps: Vec<(Summary, Option<Job>)> = apps.into_iter().map(|it| (it, None)).collect();
+    for it in cluster.reports.iter().filter(|it| it.parent_id.is_empty()) {
+        if !apps.iter().any(|(app, _)| (&app.namespace, &app.name) == (&it.namespace, &it.id)) {
+            let job = client.find::<Job>(v1::job(&it.id).namespace(&it.namespace).read_as()).await;
+            apps.extend(
+                job.filter(|it| !project::is_project(it))
+                    .map(|it| (job_file::summary(&it), Some(it))),
+            );
+        }
+    }
     let (mut all, mut rows) = (Vec::new(), vec![row(["Name", "Status", "Address", "Source"])]);
-    for app in &apps {
-        let it = cluster.status(client, app).await?;
+    for (app, file) in &apps {
+        let it = cluster.status(client, app, file.as_ref()).await?;
         let name = match client.config().namespace.as_str() {
             "*" => &format!("{} ({})", app.name, app.namespace),
             _ => &app.name,
         };
-        rows.push(row([name, it.word(), &it.described_addresses(), &describe_source(&app.source)]));
+        rows.push(row([name, it.word(), &it.described_addresses(), &it.source()]));
         all.push(it.json());
     }
     let none = "No app is installed. `stead app list` prints the catalog.";
@@ -143,8 +178,14 @@ pub(super) async fn list(client: &Client, format: &OutputFormat) -> Outcome {
 
 pub(super) async fn one(app: &App<'_>, format: &OutputFormat) -> Outcome {
     let (summary, cluster) = (&app.view.summary, Cluster::read(&app.client).await?);
-    let mut status = cluster.status(&app.client, summary).await?;
-    if let Some(text) = format.render(&status.json())? {
+    let mut status = cluster.status(&app.client, summary, app.file.as_ref()).await?;
+    let holds = crate::project::Record { client: &app.client, job: &app.job }
+        .holds()
+        .await
+        .unwrap_or_default();
+    let mut json = status.json();
+    json["Holds"] = json!(holds);
+    if let Some(text) = format.render(&json)? {
         output::line(text);
         return Ok(0);
     }
@@ -153,7 +194,7 @@ pub(super) async fn one(app: &App<'_>, format: &OutputFormat) -> Outcome {
         ("Name", summary.name.clone()),
         ("Status", status.word().to_owned()),
         ("Address", status.described_addresses()),
-        ("Source", describe_source(&summary.source)),
+        ("Source", status.source()),
         ("Version", summary.version.number.to_string()),
     ];
     pairs.retain(|(_, value)| !value.is_empty());
@@ -167,6 +208,9 @@ pub(super) async fn one(app: &App<'_>, format: &OutputFormat) -> Outcome {
         rows.push(row([&it.service, &ps::describe(it), image, &it.node_name]));
     }
     output::line(format!("\n{}", table(&rows)));
+    for hold in &holds {
+        output::line(format!("{}. `stead app update` installs a newer image.", hold.describe()));
+    }
     print_problems(app, &status).await;
     Ok(0)
 }

@@ -62,6 +62,11 @@ impl Record<'_> {
         }
     }
 
+    /// Returns the services that are held at an image, or `None` from an agent of 0.4.0 or earlier.
+    pub(crate) async fn holds(self) -> Option<Vec<stead_plan::hold::Hold>> {
+        self.about(api::holds()).await.ok()
+    }
+
     /// Plans a change, and prints its risks. Returns `None` from an older agent.
     pub(crate) async fn review(self, request: &Request) -> Result<Option<Plan>, ApiError> {
         let plan = self.offer(api::plan_change(), request).await?;

@@ -127,6 +127,48 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
     if stack.files.is_dry_run() {
         return Ok(0);
     }
+    execute(&stack.client, &container, command, process, args.privileged).await
+}
+
+/// Like [`run_in`], for a task of a job file.
+pub(crate) async fn run_in_job(
+    client: &Client,
+    job: &crate::resolve::JobRef,
+    words: &[String],
+    process: ProcessArgs,
+) -> Outcome {
+    let (task, command) = split(words);
+    let all = super::find_containers(client, job, &mut 0).await?.unwrap_or_default();
+    let found = all
+        .iter()
+        .filter(|it| it.service == task && it.state == State::Running)
+        .min_by_key(|it| it.is_leaving);
+    let container = found.ok_or_else(|| Failure::new(format!("Task \"{task}\" is not running")))?;
+    if process.detach
+        || process.user.is_some()
+        || process.workdir.is_some()
+        || !process.env.is_empty()
+    {
+        return execute(client, container, command, process, false).await;
+    }
+    // Every driver has this route.
+    let (streams, command) = (process.session(), json!(command).to_string());
+    let query = [
+        ("task", task.as_str()),
+        ("command", &command),
+        ("tty", if streams.tty { "true" } else { "false" }),
+    ];
+    let socket = client.websocket(&v1::exec(&container.alloc_id).path, &query).await;
+    session::run(socket.map_err(failed("Error connecting to the task"))?, streams).await
+}
+
+async fn execute(
+    client: &Client,
+    container: &Container,
+    command: &[String],
+    process: ProcessArgs,
+    privileged: bool,
+) -> Outcome {
     let streams = process.session();
     let size = streams.tty.then(session::stty_size).flatten();
     let request = ExecRequest {
@@ -136,8 +178,8 @@ pub(super) async fn run(args: Args, outer: ProjectArgs, connection: &Connection)
         env: process.environment(),
     };
     let ProcessArgs { user, workdir: work_dir, detach, .. } = process;
-    let options = ExecOptions { user, work_dir, privileged: args.privileged, detach };
-    let socket = open(&stack.client, &container, &Operation::Exec(request, options)).await?;
+    let options = ExecOptions { user, work_dir, privileged, detach };
+    let socket = open(client, container, &Operation::Exec(request, options)).await?;
     session::run(socket, streams).await.map_err(|failure| failure.code(EXIT_CANNOT_EXECUTE))
 }
 

@@ -59,6 +59,16 @@ impl Instance<'_> {
         cause.map_or(Fault::Looping, |it| Fault::Retried(it.display_message.clone()))
     }
 
+    /// Returns the fault of a container whose last start has failed, and which waits for the next.
+    pub(super) fn failed_start(&self) -> Option<Fault> {
+        let last = self.state.failures().filter(|it| it.kind != "Alloc Unhealthy").last()?;
+        let has_recovered =
+            self.state.events.iter().any(|it| it.kind == "Started" && it.time > last.time);
+        let is_waiting = self.state.state() == TaskStatus::Pending && !self.awaits_start;
+        (is_waiting && !has_recovered && last.kind != "Terminated")
+            .then(|| Fault::Retried(last.display_message.clone()))
+    }
+
     pub(super) fn fault(&self) -> Option<Fault> {
         let Self { alloc, state, .. } = *self;
         let not_started = |cause: &str| Some(Fault::NotStarted(cause.to_owned()));

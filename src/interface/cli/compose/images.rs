@@ -119,7 +119,11 @@ pub(super) async fn pull(args: PullArgs, outer: ProjectArgs, connection: &Connec
     choices.no_deps = !args.include_deps;
     let (selected, mut pulled, mut code) =
         (choices.selected(&project, &args.services), BTreeMap::new(), 0);
-    for service in project.services.iter().filter(|it| selected.contains(&it.name)) {
+    let holds =
+        crate::project::Record { client: &client, job: &job }.holds().await.unwrap_or_default();
+    let services: Vec<_> =
+        project.services.iter().map(|it| pull::with_followed_tag(&holds, it)).collect();
+    for service in services.iter().filter(|it| selected.contains(&it.name)) {
         let key @ (name, platform) =
             (service.image.as_str(), service.platform.as_ref().map_or("", Text::as_str));
         if let Some(text) = skipped(&args, service, &stored) {

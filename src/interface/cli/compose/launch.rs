@@ -206,6 +206,8 @@ pub(super) async fn submit<'a>(
     let (before, mut choices) =
         (remover.containers().await?, choices(launch, &inputs.files, project)?);
     choices.caller_reruns = reruns;
+    let record = Record { client: &client, job: &job };
+    release_holds(launch, record, project, &mut choices).await;
     let mut plan = make_plan(&client, &loaded, &request, &choices).await?;
     if choices.orphans == Orphans::Auto && !files.is_dry_run() && keeps_orphans(&plan, &before)? {
         choices.orphans = Orphans::Keep;
@@ -217,7 +219,6 @@ pub(super) async fn submit<'a>(
     if request.preferred_node != plan.options.node {
         standby::warn_about_files(&client, &job).await;
     }
-    let record = Record { client: &client, job: &job };
     let proposal = |plan: &Plan| api::Request {
         edit: inputs.edit(project, plan, &choices),
         derived: Some(inputs.derived(plan)),
@@ -391,13 +392,38 @@ fn choices(launch: &Launch, files: &ProjectArgs, project: &Project) -> Result<Ch
     if files.separator() == "_" || is_on("COMPOSE_COMPATIBILITY") {
         choices.meta.push((UNDERSCORES_META.to_owned(), "true".to_owned()));
     }
-    if launch.pull == pull::Policy::Always && !choices.no_recreate {
-        // This releases the images that a restore has set.
-        let names = project.services.iter().map(|service| service.name.as_str());
-        let names: Vec<&str> = names.filter(|name| launch.is_named(name)).collect();
-        choices.meta.push((stead_model::job_meta::PULLED_META.to_owned(), names.join(",")));
-    }
     Ok(choices)
+}
+
+/// Ends the holds of the selected services whose tag was pulled since, and names the others.
+async fn release_holds(
+    launch: &Launch,
+    record: Record<'_>,
+    project: &Project,
+    choices: &mut Choices,
+) {
+    let (holds, mut names) = (record.holds().await, choices.selected(project, &launch.services));
+    names.retain(|name| {
+        let Some(holds) = &holds else { return launch.pull == pull::Policy::Always };
+        let hold = project.service(name).and_then(|it| pull::hold_of(holds, it));
+        if let Some(hold) = hold.filter(|it| {
+            it.has_digest()
+                && !it.is_pulled
+                && it.cause != stead_plan::hold::Cause::Update
+                && !launch.is_quiet
+        }) {
+            output::note(format!(
+                "{}; after `stead compose pull`, `up` installs a newer image",
+                hold.describe()
+            ));
+        }
+        hold.is_some_and(|it| it.is_pulled)
+    });
+    if !names.is_empty() && !choices.no_recreate {
+        choices
+            .meta
+            .push((stead_model::job_meta::PULLED_META.to_owned(), Vec::from_iter(names).join(",")));
+    }
 }
 
 /// Builds and pulls the images, except in a dry run. Returns the services that have a new image.
@@ -410,15 +436,30 @@ pub(super) async fn prepare_images(
     node: &str,
 ) -> Result<BTreeSet<String>, Failure> {
     let selected = launch.choices.selected(project, &launch.services);
-    let services: Vec<&Service> =
-        project.services.iter().filter(|it| selected.contains(&it.name)).collect();
+    let holds = Record { client, job }.holds().await.unwrap_or_default();
+    let services = project.services.iter().filter(|it| selected.contains(&it.name));
+    let services: Vec<Service> = services.map(|it| pull::with_followed_tag(&holds, it)).collect();
+    let services: Vec<&Service> = services.iter().collect();
     let builds = Builds { client, node, project, files };
-    let pulled = Box::pin(builds.prepare(&services, launch.build, launch.pull)).await?;
+    let mut pulled = Box::pin(builds.prepare(&services, launch.build, launch.pull)).await?;
+    // A held service does not need its tag.
+    pulled.retain(|it| {
+        launch.pull == pull::Policy::Always
+            || it.max_image_age().is_some()
+            || pull::hold_of(&holds, it).is_none_or(|it| !it.has_digest())
+    });
     let mut renewed = BTreeSet::new();
     if !files.is_dry_run() {
         renewed =
             pull::images(client, files, node, &pulled, launch.pull, launch.is_pull_quiet).await?;
     }
+    // The end of a hold replaces its service by itself.
+    renewed.retain(|name| {
+        project
+            .service(name)
+            .and_then(|it| pull::hold_of(&holds, it))
+            .is_none_or(|it| !it.has_digest())
+    });
     renewed.extend(pull::outdated(client, node, job, &services).await);
     Ok(renewed)
 }

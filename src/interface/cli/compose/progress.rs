@@ -326,6 +326,11 @@ impl<'a> Reporter<'a> {
             && health != Some(Health::Starting)
             && container.is_none_or(|it| it.hook.is_none() && !sleep::is_sleeping(it));
         if is_up && !launch.choices.no_start {
+            // The allocation's health is from before a reboot or a rebuild.
+            if let Some(fault) = instance.failed_start() {
+                self.faults.add(task, &instance.name, fault);
+                return false;
+            }
             if state.state() == TaskStatus::Dead {
                 self.faults.add_completed(task, &instance.name);
                 self.status(instance, "Exited");

@@ -7,6 +7,7 @@ use serde_json::json;
 use stead_api_client::v1;
 use stead_compose::project::{Service, Text};
 use stead_image::Reference;
+use stead_plan::hold::Hold;
 use stead_view::{Allocation, Image};
 
 use super::project::ProjectArgs;
@@ -92,6 +93,23 @@ pub(super) async fn images(
     Ok(renewed)
 }
 
+/// Returns the hold that applies to the image in the service's file.
+pub(super) fn hold_of<'a>(holds: &'a [Hold], service: &Service) -> Option<&'a Hold> {
+    holds.iter().find(|it| {
+        it.pin.task == service.name
+            && [&it.pin.written, it.pin.released()].contains(&service.image.as_str())
+    })
+}
+
+/// Returns the service with the tag that it follows, which an update may have raised.
+pub(super) fn with_followed_tag(holds: &[Hold], service: &Service) -> Service {
+    let mut service = service.clone();
+    if let Some(hold) = hold_of(holds, &service) {
+        service.image = Text::literal(hold.pin.released().to_owned(), &service.image.location);
+    }
+    service
+}
+
 /// Whether the service's `pull_policy` requires a newer image than the `stored` ones.
 fn is_due(service: &Service, stored: &[&Image]) -> bool {
     let age = |image: &&Image| {
@@ -128,7 +146,13 @@ pub(super) async fn outdated(
         // These run a digest that an update has set, whatever their tag refers to.
         let current = client.find(job.at(v1::job).read_as()).await.unwrap_or_default();
         for (_, task) in super::stack::tasks(&current) {
-            if task.meta.contains_key(stead_model::job_meta::FROM_META) {
+            let runs_tag = |it: &&Service| {
+                it.name == task.name
+                    && stead_model::image_pin::image_of(task) == Some(it.image.as_str())
+            };
+            if task.meta.contains_key(stead_model::job_meta::FROM_META)
+                && !services.iter().any(runs_tag)
+            {
                 outdated.remove(&task.name);
             }
         }

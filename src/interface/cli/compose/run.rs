@@ -170,7 +170,13 @@ async fn prepare(
     if let Some(pin) =
         pins.into_iter().find(|it| it.task == name && it.written == service.image.as_str())
     {
-        service.image = stead_compose::project::Text::literal(pin.image, &service.image.location);
+        let holds =
+            Record { client: &stack.client, job: &stack.job }.holds().await.unwrap_or_default();
+        let is_pulled = args.pull == pull::Policy::Always
+            || pull::hold_of(&holds, &service).is_some_and(|it| it.is_pulled);
+        let image = if is_pulled { pin.released() } else { &pin.image };
+        service.image =
+            stead_compose::project::Text::literal(image.to_owned(), &service.image.location);
     }
     let slug = format!("{:.12}", stead_sys::ids::uuid().replace('-', ""));
     let name = args.name.clone().unwrap_or_else(|| {

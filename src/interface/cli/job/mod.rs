@@ -1,6 +1,7 @@
 //! The `job` commands.
 
 mod allocs;
+mod change;
 mod check;
 mod deployments;
 mod dispatch;

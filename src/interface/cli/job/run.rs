@@ -6,11 +6,12 @@ use stead_model::reason::Refusal;
 use stead_sys::clock;
 use stead_view::WriteResult;
 
-use super::no_change;
 use super::source::{self, SourceArgs};
+use super::{change, no_change};
 use crate::client::{Client, ClientError};
 use crate::connection::Connection;
 use crate::exit::{Failure, Outcome};
+use crate::project::Record;
 use crate::request::failed;
 use crate::resolve::JobRef;
 use crate::{format, monitor, output};
@@ -44,6 +45,13 @@ pub(crate) struct Args {
     /// Keep the current task resources instead of those in the file
     #[arg(long)]
     preserve_resources: bool,
+    /// Take a snapshot of the job's data first, and roll back if the new version fails; `stead undo`
+    /// can then return the data too
+    #[arg(long, conflicts_with_all = ["preserve_counts", "preserve_resources", "eval_priority"])]
+    rollback: bool,
+    /// Confirm the risks that -rollback finds
+    #[arg(long, requires = "rollback")]
+    yes: bool,
     /// Also open or print the page in the web UI
     #[arg(long)]
     ui: bool,
@@ -60,12 +68,22 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     }
     let client = parsed.connection(connection).await.client();
     let mut request = json!({ "Job": parsed.job, "Submission": parsed.submission });
+    let [(_, namespace)] = parsed.namespace_query();
+    let job = JobRef { namespace: namespace.to_owned(), id: parsed.header.id.clone() };
+    let record = Record { client: &client, job: &job };
+    change::release_pulled(record, &mut request["Job"]).await;
     if let Some(index) = args.check_index {
         request["EnforceIndex"] = Value::Bool(true);
         request["JobModifyIndex"] = index.into();
     }
     if let Some(priority) = args.eval_priority {
         request["EvalPriority"] = priority.into();
+    }
+    if args.rollback
+        && let Some(code) =
+            Box::pin(change::run(record, request.clone(), args.yes, args.detach)).await?
+    {
+        return Ok(code);
     }
     request["PreserveCounts"] = args.preserve_counts.into();
     request["PreserveResources"] = args.preserve_resources.into();
@@ -78,13 +96,12 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     if let Some(text) = crate::port_access::of_job(&client, &parsed.job).await {
         output::note(format!("{text}\n"));
     }
-    let [(_, namespace)] = parsed.namespace_query();
+
     if let Some(text) = crate::port_access::routes_of_job(&client, namespace, &parsed.job).await {
         output::note(format!("{text}\n"));
     }
     // A sysbatch job that matches no node has no placement failure.
     if result.is_unchanged() || (parsed.job["Type"] == "sysbatch" && !eval_id.is_empty()) {
-        let job = JobRef { namespace: namespace.to_owned(), id: parsed.header.id.clone() };
         let verdict = if result.is_unchanged() { "is unchanged" } else { "started no allocation" };
         no_change::report(&client, &job, eval_id, &format!("Job \"{}\" {verdict}", job.id)).await;
     }
@@ -92,7 +109,6 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         crate::ui::flag::show_job(&client, namespace, &parsed.header.id).await;
     }
     if !args.detach && !eval_id.is_empty() {
-        let job = JobRef { namespace: namespace.to_owned(), id: parsed.header.id.clone() };
         return follow(&client, &job, eval_id, args.verbose).await;
     }
     output::line("Job registration successful");

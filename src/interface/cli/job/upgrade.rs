@@ -83,17 +83,41 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     }
     let wanted = if args.rollback { UpdateRun::ROLLED_BACK } else { UpdateRun::APPLIED };
     let has_succeeded = [wanted, UpdateRun::RUNNING].contains(&run.status.as_str());
+    let is_done = run.status == UpdateRun::APPLIED && !is_quiet;
+    let others = if is_done { newer_images(&client, &job).await } else { Vec::new() };
     args.format.print(json!(run), |run: UpdateRun| {
+        if run.changes.is_empty() && !others.is_empty() {
+            return format!(
+                "The images of \"{}\" are current within their update ranges",
+                run.job_id
+            );
+        }
         if run.changes.is_empty() {
             return format!("The images of \"{}\" are current", run.job_id);
         }
         format!("Update {}: {}", run.status.replace('-', " "), run.explanation)
     })?;
+    others.iter().for_each(output::line);
     if run.status == UpdateRun::HELD {
         output::note("hint: pass -yes to confirm the risks");
     }
     let is_partial = has_succeeded && run.explanation.contains(SHARED_OMITTED);
     Ok(if is_partial { PARTIAL_EXIT_CODE } else { u8::from(!has_succeeded) })
+}
+
+/// Describes the newer images that an update does not install, as the Updates page lists them.
+async fn newer_images(client: &Client, job: &resolve::JobRef) -> Vec<String> {
+    let call = v1::check_updates().namespace(&job.namespace).body(&json!({ "JobID": job.id }));
+    let describe = |it: &stead_view::ImageStatus| {
+        let (task, image, tag) = (&it.task, &it.image, &it.newest_tag);
+        if !tag.is_empty() {
+            return Some(format!(
+                "{task} stays at {image}, and {tag} is available. To install it, change `image`, or use the Updates page."
+            ));
+        }
+        (it.has_update() && it.mode == "off").then(|| format!("{task} has a newer build of {image}, but has not opted in to updates as others have."))
+    };
+    client.find(call).await.unwrap_or_default().images.iter().filter_map(describe).collect()
 }
 
 /// Waits while another job is being updated, because the leader runs one update at a time.

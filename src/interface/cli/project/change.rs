@@ -17,7 +17,7 @@ use crate::output_format::OutputFormat;
 pub(crate) struct Waiting {
     /// Return without waiting for the services
     #[arg(long)]
-    detach: bool,
+    pub(crate) detach: bool,
     #[command(flatten)]
     pub(super) format: OutputFormat,
 }
@@ -42,10 +42,10 @@ pub(crate) struct Flags {
 pub(crate) struct Delete {
     /// Also delete the app's volumes; their data goes to the trash for 7 days
     #[arg(long)]
-    volumes: bool,
+    pub(crate) volumes: bool,
     /// Do not ask for a confirmation
     #[arg(long, short)]
-    yes: bool,
+    pub(crate) yes: bool,
     #[command(flatten)]
     format: OutputFormat,
 }

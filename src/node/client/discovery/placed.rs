@@ -1,5 +1,6 @@
 //! The services of the allocations that are meant to run, whatever their health and the state of
-//! their tasks. They change only when the scheduler acts. Pure: no I/O, clock or randomness.
+//! their tasks. They change only when the scheduler acts, or a new instance gets its verdict.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +24,9 @@ pub struct PlacedQuery {
     pub namespace: Option<String>,
     /// `None` selects all names.
     pub name: Option<String>,
+    /// The allocation with the template. Version 0.4.0 sends none.
+    #[serde(default)]
+    pub reader: Option<AllocId>,
 }
 
 /// The result of a [`PlacedQuery`]. Lists are sorted by ID.

@@ -219,7 +219,11 @@ async fn ensure_for(
     };
     tracing::warn!(image = %image(), error = %reason, "image update failed; using the stored image");
     emit(TaskEventKind::Driver(format!("Using the stored image, which may be stale: {reason}")));
-    stored.ok_or_else(|| PrepareError::Image(ImageError::NotPresent { image: image() }))
+    let newest = stored
+        .as_ref()
+        .filter(|_| requirement.platform.is_none())
+        .and_then(|it| store.newest_of_tag(&it.reference));
+    newest.or(stored).ok_or_else(|| PrepareError::Image(ImageError::NotPresent { image: image() }))
 }
 
 /// A service's `pull_policy` does not apply to the images of its hooks and mounts.

@@ -49,7 +49,11 @@ impl Read {
             },
             Self::Native(_) | Self::External(_) => return None,
         };
-        Some(PlacedQuery { namespace: namespace.map(str::to_owned), name: name.cloned() })
+        Some(PlacedQuery {
+            namespace: namespace.map(str::to_owned),
+            name: name.cloned(),
+            reader: None,
+        })
     }
 
     /// Whether it is a service that is known to have no healthy instance.

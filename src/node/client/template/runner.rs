@@ -291,6 +291,7 @@ impl Runner {
 
     fn query_placed(&mut self, read: Read, known: Option<PlacedServices>, was_refused: bool) {
         let Some(query) = read.query(&self.state.alloc().namespace) else { return };
+        let query = PlacedQuery { reader: Some(self.state.alloc().id.clone()), ..query };
         let result = run_placed(Arc::clone(&self.client), query, known, was_refused);
         self.placed_queries.push(Box::pin(result.map(|result| Event::Placed(read, result))));
     }

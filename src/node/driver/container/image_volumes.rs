@@ -105,7 +105,7 @@ fn follow_image(volume: &Path, root: &OwnedFd, target: &Path, mut new: Origin) -
         fs::rename(&dir, volume.join(UNFINISHED))?;
     } else {
         new.is_hidden =
-            dir.is_dir() && (old.is_hidden || new.has_new_files(&old)) && !matches(&new);
+            dir.is_dir() && (old.is_hidden || new.may_have_new_files(&old)) && !matches(&new);
     }
     origins.insert(name, new);
     image_origin::save(&volume, &origins)

@@ -52,6 +52,10 @@ pub(super) struct RepositoryClient {
     /// The scheme that worked, if `schemes` allows both.
     pub(super) scheme: OnceLock<&'static str>,
     pub(super) has_responded: AtomicBool,
+    /// Whether `auth` is a stored login, and not that of the request.
+    pub(super) is_configured: bool,
+    /// Whether the registry has rejected that login, and serves the repository without it.
+    pub(super) is_rejected: AtomicBool,
     pub(super) progress: Progress,
 }
 
@@ -64,11 +68,12 @@ pub(super) struct Fetch<'a> {
     pub(super) from: u64,
     /// URL-encoded body of a POST.
     pub(super) form: Option<&'a str>,
+    pub(super) is_anonymous: bool,
 }
 
 impl<'a> Fetch<'a> {
     pub(super) fn get(accept: &'a str) -> Self {
-        Self { method: &Method::GET, accept, from: 0, form: None }
+        Self { method: &Method::GET, accept, from: 0, form: None, is_anonymous: false }
     }
 }
 
@@ -121,6 +126,27 @@ impl RepositoryClient {
     /// Sends a request for `path` below the repository. Any status other than 200 or 206 is an
     /// error.
     pub(super) async fn request(&self, path: &str, fetch: Fetch<'_>) -> Result<Response, Failure> {
+        let anonymous = Fetch { is_anonymous: true, ..fetch };
+        if self.is_rejected.load(Ordering::Relaxed) {
+            return self.follow(path, anonymous).await;
+        }
+        let failure = match self.follow(path, fetch).await {
+            Err(it)
+                if self.is_configured
+                    && self.auth != Auth::Anonymous
+                    && matches!(it.error.cause(), RegistryError::Unauthorized { .. }) =>
+            {
+                it
+            }
+            result => return result,
+        };
+        let Ok(response) = self.follow(path, anonymous).await else { return Err(failure) };
+        self.is_rejected.store(true, Ordering::Relaxed);
+        self.transport.report_rejection(&self.registry, &self.auth);
+        Ok(response)
+    }
+
+    async fn follow(&self, path: &str, fetch: Fetch<'_>) -> Result<Response, Failure> {
         let mut response = self.first_hop(path, fetch).await?;
         for _ in 0..MAX_REDIRECTS {
             let Some(next) = redirect_target(&response) else { break };
@@ -185,7 +211,11 @@ impl RepositoryClient {
 
     /// Sends a request to `url`, and repeats it once if the server's challenge can be met.
     async fn authorized(&self, url: &Url, fetch: Fetch<'_>) -> Result<Response, Failure> {
-        let auth = if self.is_own(url) { self.auth.clone() } else { Auth::Anonymous };
+        let auth = if self.is_own(url) && !fetch.is_anonymous {
+            self.auth.clone()
+        } else {
+            Auth::Anonymous
+        };
         let origin = url.origin().ascii_serialization();
         let key = TokenKey { origin, repository: self.repository.clone(), auth };
         // The probe for plain HTTP may reach a TLS port, so it must not carry the token.

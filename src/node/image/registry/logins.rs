@@ -26,6 +26,8 @@ stead_sys::redacted_debug!(ClusterLogin, registry);
 
 pub(super) type Source = Box<dyn Fn() -> BoxFuture<'static, Vec<ClusterLogin>> + Send + Sync>;
 
+pub(super) type OnRejection = Box<dyn Fn(&str) + Send + Sync>;
+
 impl ClusterLogin {
     /// Returns the registry of a host name, a URL or an image, as references spell it.
     pub fn registry_of(text: &str) -> Option<String> {
@@ -57,6 +59,11 @@ impl Store {
     /// Sets the function that returns the current logins. Only the first call has an effect.
     pub fn use_logins(&self, source: Source) {
         self.inner.registries.logins.get_or_init(|| source);
+    }
+
+    /// Sets the function that receives a registry when it first rejects a stored login.
+    pub fn on_rejected_login(&self, report: OnRejection) {
+        self.inner.registries.transport.on_rejection.get_or_init(|| report);
     }
 
     /// Returns the cluster's logins as a Docker `config.json`.

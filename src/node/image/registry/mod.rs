@@ -115,6 +115,7 @@ impl Registries {
         auth: &Auth,
         progress: &Progress,
     ) -> Result<RepositoryClient, RegistryError> {
+        let is_configured = *auth == Auth::Configured;
         let login = match auth {
             Auth::Configured => self.configured_login(registry).await?,
             auth => Login::Stored(auth.clone()),
@@ -143,6 +144,8 @@ impl Registries {
             schemes: self.transport.insecure.schemes(registry),
             scheme: OnceLock::new(),
             has_responded: AtomicBool::new(false),
+            is_configured,
+            is_rejected: AtomicBool::new(false),
             progress: progress.clone(),
         })
     }

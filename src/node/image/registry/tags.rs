@@ -31,6 +31,12 @@ pub struct TagList {
 }
 
 impl TagList {
+    /// Returns a list that starts after `tag`, in the registry's order.
+    #[doc(hidden)]
+    pub fn after(tag: &str) -> Self {
+        Self { next: Some(format!("{FIRST_PAGE}&last={tag}")), ..Self::default() }
+    }
+
     /// Returns whether the last page was read.
     pub fn is_complete(&self) -> bool {
         self.pages > 0 && self.next.is_none()

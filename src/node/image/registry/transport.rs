@@ -33,6 +33,9 @@ pub(super) struct Transport {
     unverifying: OnceCell<Client>,
     /// The last `Authorization` header that each repository accepted. Leaf lock.
     tokens: Mutex<HashMap<TokenKey, HeaderValue>>,
+    /// The last stored login that each registry has rejected. Leaf lock.
+    rejected: Mutex<HashMap<String, Auth>>,
+    pub(super) on_rejection: std::sync::OnceLock<super::logins::OnRejection>,
 }
 
 impl Transport {
@@ -43,6 +46,8 @@ impl Transport {
             verifying: OnceCell::new(),
             unverifying: OnceCell::new(),
             tokens: Mutex::default(),
+            rejected: Mutex::default(),
+            on_rejection: std::sync::OnceLock::new(),
         }
     }
 
@@ -59,6 +64,19 @@ impl Transport {
             ClientBuildError::File { path, source } => RegistryError::File { path, source },
             error => RegistryError::Client(SanitizedText::new(&error)),
         })
+    }
+
+    /// Reports a stored login, unless that was done before.
+    pub(super) fn report_rejection(&self, registry: &str, auth: &Auth) {
+        let known = self
+            .rejected
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(registry.to_owned(), auth.clone());
+        if known.as_ref() != Some(auth) {
+            tracing::warn!(registry, "registry rejected the stored login; pulling anonymously");
+            self.on_rejection.get().inspect(|report| report(registry));
+        }
     }
 
     fn tokens(&self) -> MutexGuard<'_, HashMap<TokenKey, HeaderValue>> {

@@ -14,7 +14,10 @@ use crate::{Changes, copies, finish};
 /// Runs each journaled change to its end. Never returns.
 pub(super) async fn lead(cx: &Changes, store: &Store) {
     let open = || Ok([JOURNALS, copies::LEFTOVERS].map(|it| journal::paths(store, it)).concat());
-    drive_all(store, open, |path| drive(cx, store, path).boxed()).await;
+    tokio::select! {
+        () = drive_all(store, open, |path| drive(cx, store, path).boxed()) => {}
+        () = crate::variables::follow(store) => {}
+    }
 }
 
 async fn drive(cx: &Changes, store: &Store, path: String) -> NodeApiResult<()> {

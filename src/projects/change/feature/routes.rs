@@ -12,12 +12,14 @@ use stead_plan::api::{Progress, Request, RunRequest};
 use stead_project::draft::Session;
 use stead_sys::error::ErrorKind;
 
-use crate::{Changes, ahead, history, journal, request};
+use crate::{Changes, ahead, history, holds, journal, request};
 
 pub(crate) const ALL: &[Route<Changes>] = routes! { |cx: Changes, r|
     Get "changes", Namespace(&[ReadJob]), Leader => respond(&list(&session(cx, r)?)?);
     Get "changes/history", Namespace(&[ReadJob]), Leader
         => respond(&Box::pin(history::list(cx, &session(cx, r)?)).await?);
+    Get "changes/holds", Namespace(&[ReadJob]), Leader
+        => respond(&Box::pin(holds::list(cx, &session(cx, r)?)).await?);
     Put "changes/plan", Namespace(&[SubmitJob, PlanJob]), Leader => plan(cx, r).await;
     Put "changes", Namespace(&[SubmitJob, RegisterJob]), Leader => start(cx, r).await;
     Put "changes/snapshot", Namespace(&[SubmitJob, RegisterJob]), Leader => snapshot(cx, r).await;

@@ -35,7 +35,7 @@ pub(super) struct Record {
     pub webhook_secret: Secret,
     pub grant: Grant,
     pub grantor: String,
-    /// The values and the domains, until the project's record has them.
+    /// The values and the domains, until the project's record has them. Job files keep using the values.
     pub values: Secret,
     pub domains: Vec<String>,
     pub is_paused: bool,

@@ -161,12 +161,23 @@ pub async fn keep_images(cx: &Backups, node: &Arc<Node>, ids: &[String]) -> Node
     optional(cx, node, Request::Images(ImageRequest::Keep(ids))).await
 }
 
+/// Returns the time at which a user has last pulled or loaded the tag of a task that has a digest, if
+/// that has brought another image.
+pub async fn requested_at(
+    cx: &Backups,
+    node: &Arc<Node>,
+    task: &Task,
+) -> NodeApiResult<Option<i64>> {
+    optional(cx, node, Request::Images(ImageRequest::Requested(tag(task)))).await
+}
+
 /// Returns a value for the task's `image` that selects the image `id`, unless the node lacks it.
 pub async fn select_image(
     cx: &Backups,
     node: &Arc<Node>,
     task: &Task,
     id: &str,
+    pulls_at_start: bool,
 ) -> NodeApiResult<Option<String>> {
     let (tag, Ok(id)) = (tag(task), id.parse::<Digest>()) else { return Ok(None) };
     let find = Request::Images(ImageRequest::Find(tag.clone(), Some(id)));
@@ -174,9 +185,7 @@ pub async fn select_image(
     if !is_stored {
         return Ok(None);
     }
-    let is_forced =
-        task.config.as_ref().and_then(|it| it.get("force_pull")).is_some_and(|it| *it == true);
-    if named != Some(id) || is_forced {
+    if named != Some(id) || pulls_at_start {
         let pin = Request::Images(ImageRequest::Pin(tag.clone(), id));
         if let Some(digest) = optional::<Option<Digest>>(cx, node, pin).await? {
             return Ok(tag.reference.split('@').next().map(|name| format!("{name}@{digest}")));

@@ -41,6 +41,8 @@ pub(crate) enum ImageRequest {
     Keep(Vec<Digest>),
     /// Returns the registry's digest with which the name now selects the image, if it is known.
     Pin(Tag, Digest),
+    /// Version 0.4.0 rejects it too.
+    Requested(Tag),
 }
 
 pub(super) async fn serve(local: &Local<'_>, request: ImageRequest) -> NodeApiResult<Value> {
@@ -98,11 +100,18 @@ pub(super) async fn serve(local: &Local<'_>, request: ImageRequest) -> NodeApiRe
             let Some(request) = tag.request() else { return Ok(Value::Null) };
             json!(store()?.pin_image(&request, &get(id)?).await.map_err(|it| store_error(&it))?)
         }
+        ImageRequest::Requested(held) => json!(optional.and_then(|it| requested(it, &held))),
         ImageRequest::Name(tag, id) => {
             tag.set(store()?, get(id)?).await.map_err(|it| store_error(&it))?;
             Value::Null
         }
     })
+}
+
+fn requested(store: &Store, held: &Tag) -> Option<i64> {
+    let tag = Tag { reference: held.reference.split('@').next()?.to_owned(), ..held.clone() };
+    let (new, old) = (store.find(&tag.request()?)?, store.find(&held.request()?));
+    store.requested_at(&new).filter(|_| old.is_none_or(|it| it.id != new.id))
 }
 
 fn select(store: &Store, mut image: LocalImage) -> Option<LocalImage> {

@@ -67,7 +67,7 @@ impl Tracked {
             check.running = running;
         }
         check.tag.clone_from(&tag);
-        if digest == check.running || (found.is_current && !check.running.is_empty()) {
+        if digest == check.running || found.is_current {
             check.digest.clone_from(&check.running);
             self.candidates = Candidates::default();
             return;
@@ -161,7 +161,8 @@ async fn check(cx: &Updates, store: &Store, job: &Job, subject: &Subject<'_>, ur
     let urgency = if lists && urgency == Urgency::Scheduled { Urgency::Requested } else { urgency };
     let found = match source {
         Some((node, source)) => {
-            node::check(cx, &node, Query { source, urgency, known }, follow).await
+            node::check(cx, &node, Query { source, urgency, known, is_initial: false }, follow)
+                .await
         }
         None => Err(fail(ErrorKind::Unavailable, "no node that can run the task is ready")),
     };

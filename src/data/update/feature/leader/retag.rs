@@ -42,7 +42,8 @@ pub(crate) async fn plan(
         let source = check::sources(&store.0.state(), job, subject).into_iter().next();
         let (node, source) =
             source.ok_or_else(|| conflict("no node that can run the task is ready".to_owned()))?;
-        let query = Query { source, urgency: Urgency::BeforeUpdate, known: Vec::new() };
+        let query =
+            Query { source, urgency: Urgency::BeforeUpdate, known: Vec::new(), is_initial: false };
         let found = node::check(cx, &node, query, &follow).await?;
         if found.tag != tag || old == Some(tag) {
             continue;

@@ -175,7 +175,7 @@ fn proposal(store: &Store, update: &Update, mut before: Version) -> Proposal {
         ..Proposal::default()
     };
     for (subject, change) in changed(&before.job, &run.changes) {
-        let previous = (!before.job.is_parent()).then_some(&change.from);
+        let previous = Some(&change.from).filter(|it| !before.job.is_parent() && it.contains('@'));
         let images: Vec<_> = previous.into_iter().chain((!is_undo).then_some(&change.to)).collect();
         for (node, source) in check::sources(&store.0.state(), &before.job, &subject) {
             let (path, body) = ("client/updates/hold".to_owned(), json!([source, images]));
@@ -191,7 +191,7 @@ fn proposal(store: &Store, update: &Update, mut before: Version) -> Proposal {
     let followed =
         after.definition.as_ref().and_then(|it| retag::rewrite(it, &after.job, &run.changes).ok());
     after.definition = followed.or(after.definition);
-    for change in run.changes.iter().filter(|_| !is_undo) {
+    for change in run.changes.iter().filter(|it| !is_undo && it.from.contains('@')) {
         spec::set_image(&mut before.job, &change.group, &change.task, &change.from);
         for image in
             before.images.iter_mut().filter(|it| it.group == change.group && it.task == change.task)

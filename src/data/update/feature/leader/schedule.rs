@@ -174,10 +174,6 @@ async fn consider(cx: &Updates, store: &Store, job: &Job, wake: &mut Wake) -> No
     let mut subjects = Subject::all(job);
     subjects.retain(|subject| subject.policy.mode != Mode::Off);
     let next_check = |subject: &Subject<'_>| match check::latest(cx, job, subject) {
-        // The task had not started.
-        Some(it) if it.running.is_empty() && it.error.is_empty() && !job.is_parent() => {
-            corrected(it.at).plus(Nanos::from_secs(60))
-        }
         Some(it) if !it.error.is_empty() => {
             corrected(it.at).plus(subject.policy.interval.min(ERROR_INTERVAL))
         }
@@ -266,7 +262,7 @@ async fn notify_available(
     let is_reported = |it: &&ImageStatus| {
         it.mode == Mode::Notify.as_str()
             && it.status == ImageStatus::AVAILABLE
-            && !it.digest.is_empty()
+            && !(job.is_parent() && it.digest.is_empty())
     };
     let (key, subject) = (job.key(), job_subject(&job.namespace, &job.id));
     let reported: Vec<&ImageStatus> = statuses.iter().filter(is_reported).collect();

@@ -104,7 +104,7 @@ pub(crate) async fn on_start(
     if !hidden.is_empty() && image_volume::choice(job, group, task).is_none() {
         let (paths, hint) = (excerpt(&hidden.join(", ")), image_volume::hiding_hint());
         report(format!(
-            "Its data in volume `{name}` hides the image's newer files in {paths}; {hint}"
+            "Volume `{name}` keeps the files in {paths} from before the new image, and hides any newer ones; {hint}"
         ));
     }
 }

@@ -29,12 +29,14 @@ pub(super) async fn apply(
     if run.record.has_created_project {
         return Err(invalid("the commit has no Compose file; hint: set the file's new path"));
     }
-    if !run.record.domains.is_empty() || !run.record.values.reveal().is_empty() {
-        run.warn("values and domains apply only to a Compose project, and were not used").await;
+    if !run.record.domains.is_empty() {
+        run.warn("domains apply only to a Compose project, and were not used").await;
     }
+    let values = stead_compose::dotenv_values(run.record.values.reveal(), &[].into());
+    let (values, _) = values.map_err(|it| invalid(source::errors(&it)))?;
     let (mut found, mut proposal) = (BTreeSet::new(), run.proposal());
     for path in paths {
-        let (job, text) = cpu_bound(|| source::job(checkout, path)).map_err(invalid)?;
+        let (job, text) = cpu_bound(|| source::job(checkout, path, &values.0)).map_err(invalid)?;
         let id = job["ID"].as_str().unwrap_or_default().to_owned();
         if !found.insert(id.clone()) {
             return Err(invalid(format!(
