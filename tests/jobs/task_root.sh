@@ -10,6 +10,7 @@ template() { block template "destination = \"$1\"" "data = \"$2\"" 'change_mode 
 value='{{ with nomadVar \"nomad/jobs\" }}{{ .text }}{{ end }}'
 files=$(
   for path in top etc/app.conf etc/app/conf etc/ssl/private/own; do template $path "$value" 600; done
+  for path in ../alloc/one "\${NOMAD_ALLOC_DIR}/dir/two"; do template "$path" "$value" 600; done
   template bin/program '#!/bin/sh\nexec /bin/busybox httpd -f -p 80' 755
   template etc/passwd 'nobody:x:0:0::/:/bin/sh'
   block volume_mount 'volume = "v"' 'destination = "/etc/default/new/data"'
@@ -21,11 +22,15 @@ stead var put nomad/jobs text=one
 deploy app exec 'command = "program"' "$files" "$volume"
 eventually curl -so /dev/null http://127.0.0.1/
 shows '^oneoneone$' inside app 'cat top /etc/app.conf /etc/app/conf'
+shows '^oneone$' inside app 'cat /alloc/one /alloc/dir/two'
 inside app 'mkdir world && echo x >/etc/default/new/data/file && touch /etc/app/new top'
 [ -e /run/volume/file ]
 
 stead var put -force nomad/jobs text=two
 eventually prints '^twotwotwo$' inside app 'cat top /etc/app.conf /etc/app/conf'
+eventually prints '^twotwo$' inside app 'cat /alloc/one /alloc/dir/two'
+# Other files of the shared directory keep their owner.
+shows '^0$' inside app 'stat -c %u /alloc/dir'
 stead alloc restart "$(alloc app .ID)"
 eventually inside app 'ls world /etc/app/new /etc/os-release /etc/skel/mounted'
 

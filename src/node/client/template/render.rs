@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 use stead_driver::TaskDirs;
 use stead_image::Digest;
 use stead_model::reason::EventReason;
-use stead_model::task::Template;
+use stead_model::task::{Template, base_driver};
 use stead_model::{Allocation, Timestamp};
 use stead_sys::sort::CollectMap as _;
 use stead_sys::text::{self, EncodingError};
@@ -422,7 +422,34 @@ fn output_files(
         environment: Vec::new(),
         rendered_at,
     });
+    for file in files.iter_mut().filter(|file| file.location.base == context.source.dirs.shared) {
+        if let Some((uid, gid)) = shared_file_owner(file.permissions, context) {
+            file.permissions.uid = Some(uid);
+            file.permissions.gid = file.permissions.gid.or(Some(gid));
+        }
+    }
     Ok(files)
+}
+
+/// Returns the user of an `exec` or `java` task that could not read or run the file if root owned
+/// it. The driver changes owners only in the task directory, because the shared directory also has
+/// the files of other tasks.
+fn shared_file_owner(
+    permissions: FilePermissions,
+    context: &RenderContext<'_>,
+) -> Option<(u32, u32)> {
+    let FilePermissions { mode, uid, .. } = permissions;
+    let is_restricted = (mode >> 6) & !mode & 0o5 != 0;
+    if !is_restricted || uid.is_some() || mode & sink::SET_ID_BITS != 0 {
+        return None;
+    }
+    let task = context.alloc.group()?.task(context.task)?;
+    if base_driver(&task.driver) != "exec" {
+        return None;
+    }
+    let TaskDataSource { environment, region, node, .. } = context.source;
+    let user = Interpolator { node, region, env: environment }.fill(&task.user);
+    stead_driver::owner(if user.is_empty() { "nobody" } else { &user })
 }
 
 /// Returns the dependencies that a template has to wait for.

@@ -21,7 +21,7 @@ use super::paths::ConfinedPath;
 
 /// Maximum size of a file that a template reads.
 const MAX_READ_BYTES: u64 = 16 * 1024 * 1024;
-const SET_ID_BITS: u32 = 0o6000;
+pub(super) const SET_ID_BITS: u32 = 0o6000;
 
 /// Mode and owner of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
