@@ -48,3 +48,15 @@ volume '{"ID": "music", "ExternalID": "vol-2", "MountOptions": {"MountFlags": ["
 exits 2 stead import nomad -from $from -yes
 said 'Fail CSI mount flags media/music'
 said '1 written, 4 unchanged, 3 left out'
+
+# stead's CLI works against Nomad.
+on_nomad() { STEAD_ADDR=$from stead "$@"; }
+exits 0 on_nomad namespace apply -description Films media
+prints Films curl -s $from/v1/namespace/media
+# This Nomad has no client, so it accepts the method and then finds no node.
+exits 1 on_nomad node meta apply rack=a
+said 'No local Node'
+exits 0 on_nomad operator snapshot save nomad.snap
+exits 0 nomad operator snapshot inspect nomad.snap
+exits 1 on_nomad operator snapshot save -redact redacted.snap
+[ ! -e redacted.snap ]

@@ -87,7 +87,7 @@ routes! {
     put_variable(path) = PUT "var/**" -> Variable;
     delete_variable(path) = DELETE "var/**" -> Ignored;
     namespaces() = GET "namespaces" -> Vec<Namespace>;
-    put_namespace() = PUT "namespaces" -> Ignored;
+    put_namespace() = PUT "namespace" -> Ignored;
     namespace(name) = GET "namespace/*" -> Namespace;
     delete_namespace(name) = DELETE "namespace/*" -> Ignored;
     search() = PUT "search" -> SearchResult;
@@ -110,7 +110,7 @@ routes! {
     pool_jobs(name) = GET "node/pool/*/jobs" -> Vec<JobStub>;
     pool_nodes(name) = GET "node/pool/*/nodes" -> Vec<NodeStub>;
     node_meta() = GET "client/metadata" -> NodeMeta;
-    set_node_meta() = PUT "client/metadata" -> Ignored;
+    set_node_meta() = POST "client/metadata" -> Ignored;
     host_stats() = GET "client/stats" -> HostStats;
 
     volumes() = GET "volumes" -> Vec<VolumeStub>;

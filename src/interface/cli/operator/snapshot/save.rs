@@ -1,9 +1,11 @@
 //! The `operator snapshot save` command.
 
-use std::io::Write as _;
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use flate2::read::GzDecoder;
 use stead_api_client::v1;
 use stead_model::Timestamp;
 use stead_sys::clock;
@@ -47,6 +49,13 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
     let path = args.file.clone().unwrap_or_else(default_file_name);
     save(&client, &path, &args).await?;
     output::line(format!("State file written to {}", path.display()));
+    if is_from_nomad(&path) {
+        output::note("note: this is a Nomad snapshot, which only Nomad can restore");
+        if has_passphrase {
+            output::warning("the passphrase was not used, because Nomad does not support one");
+        }
+        return Ok(0);
+    }
     if args.redact {
         output::note(redact::NOTE);
     } else if !has_passphrase {
@@ -69,10 +78,31 @@ fn default_file_name() -> PathBuf {
     format!("stead-state-{date}-{}.snap", now / 1_000_000_000).into()
 }
 
+/// Whether the file has Nomad's format: a gzipped tar archive that starts with `meta.json`.
+fn is_from_nomad(path: &Path) -> bool {
+    let Ok(file) = File::open(path) else { return false };
+    let mut name = [0; 10];
+    GzDecoder::new(file).read_exact(&mut name).is_ok() && name == *b"meta.json\0"
+}
+
+/// Verifies that every row can be read back, or the gzip checksum of a Nomad snapshot.
+fn verify(path: &Path) -> Result<(), Failure> {
+    if is_from_nomad(path) {
+        return File::open(path)
+            .and_then(|file| io::copy(&mut GzDecoder::new(file), &mut io::sink()))
+            .map(drop)
+            .map_err(|error| read_failure(path)(&error));
+    }
+    for row in open(path)? {
+        row.map_err(|error| read_failure(path)(&error))?;
+    }
+    Ok(())
+}
+
 /// Downloads to a `.part` file, verifies it and renames it, so that `path` is never incomplete.
 pub(super) async fn save(client: &Client, path: &Path, args: &Args) -> Result<(), Failure> {
     let context = "Error saving snapshot";
-    let write_failure = |error: std::io::Error| {
+    let write_failure = |error: io::Error| {
         Failure::with_context(&format!("{context} to {}", path.display()), &error)
     };
     if path.exists() {
@@ -95,10 +125,7 @@ pub(super) async fn save(client: &Client, path: &Path, args: &Args) -> Result<()
         if args.redact {
             redact::rewrite(&part)?;
         }
-        // Verify that every row can be read back.
-        for row in open(&part)? {
-            row.map_err(|error| read_failure(&part)(&error))?;
-        }
+        verify(&part)?;
         std::fs::rename(&part, path).map_err(write_failure)
     }
     .await;
