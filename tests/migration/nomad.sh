@@ -60,3 +60,9 @@ exits 0 on_nomad operator snapshot save nomad.snap
 exits 0 nomad operator snapshot inspect nomad.snap
 exits 1 on_nomad operator snapshot save -redact redacted.snap
 [ ! -e redacted.snap ]
+
+# Nomad's CLI purges a job during its deployment, which stays active because nothing can be placed.
+put "$STEAD_ADDR/v1/jobs" '{"Job": {"ID": "rolling", "Constraints": [{"LTarget": "a", "Operand": "=", "RTarget": "b"}],
+  "TaskGroups": [{"Name": "g", "Tasks": [{"Name": "t", "Driver": "exec", "Config": {"command": "/bin/true"}}]}]}}'
+eventually prints running curl -s "$STEAD_ADDR/v1/job/rolling/deployment"
+exits 0 nomad job stop -address "$STEAD_ADDR" -purge rolling

@@ -57,8 +57,8 @@ pub mod volume_claims;
 
 pub use input::{Algorithm, Config, Input, Lookup, NodeSet, Preemption};
 pub use outcome::Outcome;
-use stead_model::Timestamp;
 use stead_model::job::JobType;
+use stead_model::{DeploymentId, Timestamp};
 
 /// Computes the plan for `input.eval`. The input must have passed [`limits::check`].
 pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
@@ -69,6 +69,14 @@ pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
         JobType::System | JobType::Sysbatch => system::schedule(input, seed, now),
     };
     outcome.plan.deployment_updates.extend(cancellation.flatten());
+    // Nomad deletes deployments with their job. Its CLI monitors the deployment that an evaluation
+    // names, and fails if that deployment is cancelled.
+    if let Some(old) = &input.deployment
+        && old.id == outcome.deployment_id
+        && input.job.as_ref().is_none_or(|job| job.create_index != old.job_create_index)
+    {
+        outcome.deployment_id = DeploymentId::default();
+    }
     unmatched::explain(&input.nodes, &mut outcome);
     outcome
 }
