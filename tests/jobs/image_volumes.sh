@@ -57,7 +57,7 @@ serves 1
 inside site 'echo upload >/www/photo'
 eventually prints '^/www$' content
 shows "has data in \"/www\", so volume .* may hide the new image's files" release 3
-eventually shows "hides the image's newer files in /www" stead job status site
+eventually shows "keeps the files in /www from before the new image" stead job status site
 stop site
 stead job stop -purge -detach site
 stead system gc

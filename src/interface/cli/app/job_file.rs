@@ -18,7 +18,12 @@ pub(super) fn summary(job: &Job) -> Summary {
     (summary.version.number, summary.version.time) =
         (job.version, job.submit_time.0 / 1_000_000_000);
     if let Some(repository) = job_meta::git(job).text.map(str::to_owned) {
-        summary.source = Source::Git { repository, url: String::new(), commit: String::new() };
+        summary.source = Source::Git {
+            repository,
+            url: String::new(),
+            branch: String::new(),
+            commit: String::new(),
+        };
     }
     summary
 }
