@@ -176,7 +176,7 @@ keys! {
     BACKUP_META = "stead_backup", backup(job, group, task);
     /// Names of volumes and absolute paths in the task, separated by commas. All levels count.
     EXCLUDE_META = "stead_backup_exclude", backup_exclude(job, group, task);
-    /// A shell command whose output is saved.
+    /// `postgres`, `mariadb`, or a shell command whose output is saved.
     DUMP_META = "stead_backup_dump", dump(task);
     /// The timeout of the dump command.
     DUMP_TIMEOUT_META = "stead_backup_dump_timeout", dump_timeout(task);

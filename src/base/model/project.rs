@@ -106,6 +106,17 @@ pub fn is_one_off(job: &Job) -> bool {
     job_meta::one_off(job).is_set()
 }
 
+/// Joins the ID of a job and a random end in the ID of the child that tests one of its dumps.
+#[doc(hidden)]
+pub const DUMP_TEST_INFIX: &str = "/dispatch-dump-test-";
+
+/// Whether the job only tests a dump, so that none of its files is data.
+#[doc(hidden)]
+pub fn is_dump_test(job: &Job) -> bool {
+    !job.parent_id.is_empty()
+        && job.id.strip_prefix(&job.parent_id).is_some_and(|it| it.starts_with(DUMP_TEST_INFIX))
+}
+
 /// Returns the directory from which a project was started, as its submitter claims it.
 pub fn directory(job: &Job) -> Option<&str> {
     job.ui.as_ref().filter(|_| is_project(job))?.description.strip_prefix(DESCRIPTION)

@@ -150,6 +150,27 @@ impl Catalog {
         Ok((Self::read(session).await?, old.destroyed))
     }
 
+    /// Replaces a manifest with one that has fewer items, and removes the snapshots of the others.
+    pub(crate) async fn replace(
+        &self,
+        session: &mut Session,
+        manifest: Manifest,
+    ) -> Result<(), EngineError> {
+        let (old, _) = self.snapshots_where(|id, _| id == manifest.id);
+        let (_, unused) = self.snapshots_where(|id, snapshot| {
+            id == manifest.id
+                && values(snapshot, "kind:").any(|it| matches!(it, "volume" | "dump"))
+                && manifest.items.iter().all(|it| it.snapshot != snapshot.id)
+        });
+        if unused.is_empty() {
+            return Ok(());
+        }
+        let details = self.details(&manifest.id).clone();
+        write(session, &Document { manifest, details }).await?;
+        session.forget(&old).await?;
+        session.forget(&unused).await
+    }
+
     /// Returns the details of the backup with this ID.
     pub fn details(&self, backup_id: &str) -> &Details {
         self.details.get(backup_id).unwrap_or(Details::NONE)

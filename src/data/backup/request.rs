@@ -40,6 +40,9 @@ pub struct Options {
     /// Whether a job also gets the domains, public ports and logins that it has in the backup.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub old_access: bool,
+    /// Whether only the files that do not exist are restored.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub only_missing: bool,
 }
 
 impl Request {

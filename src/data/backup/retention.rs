@@ -11,6 +11,8 @@ use crate::cause::Cause;
 use crate::manifest::{Item, Kind, Manifest, Status};
 use crate::settings;
 
+const EXPIRED: &str = "it has expired; this backup is kept only for the last copy of other data";
+
 /// Maps a date to its day, week or month.
 type Period = fn(Date) -> (i16, i16);
 
@@ -21,6 +23,38 @@ type Period = fn(Date) -> (i16, i16);
 /// backup failed to save or lists as no longer backed up or whose node is gone, the last definition
 /// of each removed job that has left data, and the backups of other clusters.
 pub fn kept<'a>(
+    backups: &'a [Manifest],
+    config: &BackupConfig,
+    cluster_id: &str,
+) -> BTreeSet<&'a str> {
+    let own: Vec<&Manifest> = backups.iter().filter(|it| it.cluster_id == cluster_id).collect();
+    let mut kept = kept_whole(backups, config, cluster_id);
+    kept.extend(last_copies(&own).into_iter().map(|it| it.id.as_str()));
+    kept
+}
+
+/// Returns a backup that is kept only for its last copies, without the data of the other jobs.
+pub(crate) fn thinned(backup: &Manifest, newest: &Manifest) -> Manifest {
+    let is_data =
+        |it: &Item| matches!(it.kind, Kind::Volume | Kind::Dump) && !it.snapshot.is_empty();
+    let lives_on = |old: &Item| newest.saved().any(|it| it.is_same(old));
+    let last = backup.items.iter().filter(|it| is_data(it) && !lives_on(it));
+    let needed: BTreeSet<_> = last.flat_map(|it| &it.jobs).collect();
+    let mut thinned = backup.clone();
+    for item in thinned.items.iter_mut().filter(|it| is_data(it) && lives_on(it)) {
+        let is_needed = |job| needed.contains(job) || !newest.defines(job);
+        if !(item.writers().any(is_needed)
+            || (!item.jobs.is_empty() && item.jobs.iter().all(is_needed)))
+        {
+            (item.status, item.reason, item.snapshot) =
+                (Status::Failed, EXPIRED.to_owned(), String::new());
+        }
+    }
+    thinned
+}
+
+/// Like [`kept`], without the backups that only hold last copies.
+pub(crate) fn kept_whole<'a>(
     backups: &'a [Manifest],
     config: &BackupConfig,
     cluster_id: &str,
@@ -51,7 +85,7 @@ pub fn kept<'a>(
             kept.extend(group.iter().find(|it| it.is_complete()).or_else(|| group.first()));
         }
     }
-    kept.extend(last_copies(&own));
+
     kept.into_iter().map(|backup| backup.id.as_str()).collect()
 }
 

@@ -185,6 +185,16 @@ pub(crate) fn older(
     Ok(tasks.iter().filter(is_older).map(|(_, task)| task.clone()).collect())
 }
 
+/// Returns the names of the `tasks` that do not keep their image.
+pub(crate) fn with_other_images(before: &Version, after: &Version, tasks: &Tasks) -> Vec<String> {
+    let differs = |(group, task): &&(String, String)| {
+        image_of(before, group, task)
+            .zip(image_of(after, group, task))
+            .is_none_or(|(old, new)| !old.is_same(new))
+    };
+    tasks.iter().filter(differs).map(|it| it.1.clone()).collect()
+}
+
 /// Has the nodes keep the images that the change replaces, for its rollback and for an undo.
 pub(crate) async fn keep_images(cx: &Changes, store: &Store, images: &[Image], scope: &Scope) {
     let ids: Vec<String> =

@@ -191,6 +191,15 @@ pub(crate) async fn backups(session: &Session) -> Vec<Event> {
     events
 }
 
+/// Returns the backup that a restore selects for `time`, if the caller may list it.
+pub(crate) async fn backup_at(cx: &Changes, session: &Session, time: i64) -> Option<Event> {
+    let selected =
+        Box::pin(stead_backup::feature::backup_at(&cx.backups, &session.key, time.max(1)));
+    let id = tokio::time::timeout(BACKUPS_TIMEOUT, selected).await.ok()?.ok()?;
+    let found = backups(session).await.into_iter().find(|it| it.backup == id)?;
+    Some(Event { data_time: Some(found.time), has_failed: false, ..found })
+}
+
 /// `GET changes/history`.
 pub(crate) async fn list(cx: &Changes, session: &Session) -> NodeApiResult<Vec<Event>> {
     let record = Record::read(&session.store, &session.key)?;

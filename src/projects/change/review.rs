@@ -221,7 +221,7 @@ impl Review<'_> {
             if self.points.is_empty() {
                 facts.older = code::older(&record, part, &renewed)?;
                 if self.origin == Origin::Undo && before.definition.is_none() {
-                    facts.older.extend(renewed.iter().map(|it| it.1.clone()));
+                    facts.older.extend(code::with_other_images(before, &part.after, &renewed));
                 }
                 volumes = Box::pin(self.add_snapshot(&part.after, &mut scope, &renewed)).await?;
             } else {

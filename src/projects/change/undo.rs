@@ -30,14 +30,14 @@ pub(crate) async fn draft(
     if let Some(error) = history.error.take().filter(|_| !undo.keeps_data) {
         return Err(error.into());
     }
-    let mut target = select(session, &history, &record.repeats(), undo).await?;
+    let mut target = select(cx, session, &history, &record.repeats(), undo).await?;
     let Some(number) = target.version else { return Ok((target, None)) };
     let mut points: Vec<Point> = history.since(number).cloned().collect();
     let ran = points.first().filter(|it| it.version == number).map(|it| it.images.clone());
     points.retain(|it| !undo.keeps_data && (!it.volumes.is_empty() || !it.shared.is_empty()));
     target.data_time.take_if(|_| undo.keeps_data);
     if target.data_time.is_none() && points.iter().any(|it| !it.volumes.is_empty()) {
-        return Ok((backup_of(session, &target, &points).await?, None));
+        return Ok((backup_of(cx, session, &target, &points).await?, None));
     }
     if !session.is_management && points.iter().any(|it| !it.operation.starts_with(COPY_PREFIX)) {
         return Err(
@@ -139,6 +139,7 @@ fn nothing_to_undo(number: u64) -> Rejection {
 }
 
 async fn select(
+    cx: &Changes,
     session: &Session,
     history: &History,
     repeats: &[u64],
@@ -152,8 +153,13 @@ async fn select(
     }
     .cloned();
     if found.is_none() && !to.is_empty() {
-        let backups = if undo.keeps_data { Vec::new() } else { history::backups(session).await };
-        found = match to.strip_prefix('@').and_then(|it| it.parse::<i64>().ok()) {
+        let time = to.strip_prefix('@').and_then(|it| it.parse::<i64>().ok());
+        let backups = match time {
+            _ if undo.keeps_data => Vec::new(),
+            Some(time) => Vec::from_iter(history::backup_at(cx, session, time).await),
+            None => history::backups(session).await,
+        };
+        found = match time {
             Some(time) => {
                 let has_data =
                     |it: &&Event| !undo.keeps_data && it.data_time.is_some_and(|it| it <= time);
@@ -206,7 +212,12 @@ fn previous<'a>(history: &'a History, repeats: &[u64]) -> Option<&'a Event> {
 }
 
 /// Returns the last backup of a version whose snapshot is gone.
-async fn backup_of(session: &Session, target: &Event, points: &[Point]) -> NodeApiResult<Event> {
+async fn backup_of(
+    cx: &Changes,
+    session: &Session,
+    target: &Event,
+    points: &[Point],
+) -> NodeApiResult<Event> {
     // A backup would replace more than the restore did, and with older data.
     if points.iter().all(|it| it.is_restore) {
         let hint = format!(
@@ -217,10 +228,13 @@ async fn backup_of(session: &Session, target: &Event, points: &[Point]) -> NodeA
         return Err(Error::conflict(text).hint(hint).into());
     }
     let lifetime = target.time..points.first().map_or(0, |it| it.time / 1_000_000_000);
-    let found = history::backups(session)
-        .await
-        .into_iter()
-        .find(|it| !it.has_failed && lifetime.contains(&it.time));
+    let found =
+        history::backup_at(cx, session, lifetime.end).await.filter(|it| it.time >= lifetime.start);
+    let cause = format!(
+        "The trash no longer has the data of version {}, so an older copy from a backup is used",
+        target.target()
+    );
+    let found = found.map(|it| Event { cause, ..it });
     let (store, key) = (&session.store, &session.key);
     let here = store.0.state().job(key).map(|job| data::nodes(store, job)).unwrap_or_default();
     let mut taken_on = points

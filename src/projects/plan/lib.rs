@@ -14,6 +14,7 @@ pub mod access;
 pub mod api;
 pub mod clients;
 pub mod compare;
+pub mod counts;
 pub mod data;
 pub mod hold;
 pub mod point;

@@ -27,8 +27,12 @@ use stead_operation::feature::Engine;
 use stead_project::Projects;
 use tokio::sync::{Mutex, RwLock};
 
+#[doc(hidden)]
+pub use self::leader::credentials::offer as offer_credentials;
 use self::leader::queue::Queue;
 use self::leader::records::{SETTINGS, Settings};
+#[doc(hidden)]
+pub use self::leader::restore::backup_at;
 pub use self::recovery::{Recovery, RestoredState};
 
 /// The backups of one agent.

@@ -170,10 +170,10 @@ async fn start_restore(
     if !wanted.subject.dry_run {
         let source = restore::Source::Backup { plan: Arc::new(plan), no_trash };
         let operation = cx.queue.push(store, Work::Restore(source), false)?;
-        for volume in &mut view.volumes {
+        for volume in &mut view.plan.volumes {
             volume.new_name = volume.new_name.replace(restore::UNKNOWN_ID, &operation.id);
         }
-        view.operation = Some(operation);
+        view.plan.operation = Some(operation);
     }
     // Shows the CLI that the leader has not ignored them.
     let mut response = serde_json::json!(view);

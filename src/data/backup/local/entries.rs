@@ -17,7 +17,7 @@ impl Kept<'_> {
     }
 }
 
-pub(super) fn check_depth(path: &Path) -> io::Result<()> {
+pub(crate) fn check_depth(path: &Path) -> io::Result<()> {
     if path.components().count() > MAX_DEPTH {
         return Err(io::Error::other(format!("directories are nested more than {MAX_DEPTH} deep")));
     }

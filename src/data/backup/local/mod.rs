@@ -10,6 +10,7 @@
 #[doc(hidden)]
 pub mod contents;
 pub mod copier;
+pub(crate) mod databases;
 pub mod directories;
 pub(crate) mod entries;
 pub mod freezer;

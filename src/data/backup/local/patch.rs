@@ -40,9 +40,25 @@ pub(crate) struct Patch {
     pub compared: Option<i64>,
     /// Whether the first comparison reads every file, and so finds those that a disk has corrupted.
     pub verifies: bool,
-    /// Whether it has no snapshot, and one entry. It leaves the rest of its directory as it is.
+    /// Whether it has only its entries, and needs no snapshot. It leaves the rest of its directory as it is.
     #[serde(default)]
     pub is_single: bool,
+    /// The part of the volume that a comparison covers.
+    #[serde(default)]
+    pub scope: Scope,
+    /// Set if the comparison only counts files for a plan. Holds the item's newest snapshot.
+    #[serde(default)]
+    pub newest: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Scope {
+    #[default]
+    All,
+    /// The entries that the volume lacks.
+    Missing,
+    /// The entries of the top directory with these names.
+    Names(Vec<OsString>),
 }
 
 impl Patch {
@@ -135,6 +151,9 @@ impl Changes {
                 continue;
             }
             remove(&target, path)?;
+            if self.dirs.is_empty() {
+                paths::create_empty(&to.join(path.parent().unwrap_or(path)), false)?;
+            }
             let ((old, name), (new, _)) = (source.open_parent(path)?, target.open_parent(path)?);
             match fs::rename(old.path().join(name), new.path().join(name)) {
                 Err(error) if error.kind() == io::ErrorKind::CrossesDevices => copied.push(path),

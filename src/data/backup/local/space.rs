@@ -37,9 +37,10 @@ impl Budget {
             return Ok(());
         }
         let text = format!(
-            "not enough disk space on {disk}: {} MiB are needed, and {} MiB are free; hint: \
+            "not enough disk space on {disk}: {} MiB are needed{}, and {} MiB are free; hint: \
              free {} MiB more there",
             total.div_ceil(1 << 20),
+            if total <= free { " beside a reserve for the running apps" } else { "" },
             free >> 20,
             shortage.div_ceil(1 << 20)
         );

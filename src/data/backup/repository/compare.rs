@@ -24,11 +24,14 @@ use super::walk::unreadable;
 use super::{Repository, content, repair};
 use crate::error::{EngineError, Result, unless_lost};
 use crate::local::entries::Kept;
-use crate::local::patch::{Changes, Patch};
+use crate::local::patch::{Changes, Patch, Scope};
 use crate::local::{kernel, paths};
+use stead_plan::counts::Counts;
 
 /// Exceeds the granularity of change times.
 const SETTLE_SECONDS: i64 = 2;
+/// A plan does not read a larger file that has only another inode, as all have after a rebuild.
+const MAX_PLAN_READ_BYTES: u64 = 64 << 10;
 /// Size of the chunks into which a backup splits a hole.
 const HOLE_CHUNK_BYTES: usize = 512 << 10;
 
@@ -43,6 +46,7 @@ pub(crate) struct Difference {
     pub hidden: Vec<(String, bool)>,
     /// For [`Patch::compared`].
     pub started: i64,
+    pub counts: Counts,
 }
 
 /// The paths of one file of the snapshot, which can be linked only if all are downloaded.
@@ -61,7 +65,12 @@ struct Comparison<'a> {
     hole: Id,
     links: HashMap<(u64, u64), Links>,
     found: Difference,
+    /// The files that a plan counts as removed.
+    removed: Removed,
 }
+
+/// The names and sizes of files, by their directory.
+type Removed = BTreeMap<PathBuf, Vec<(OsString, u64)>>;
 
 impl Repository {
     /// Compares the directory `volume`, which may be missing or changing, with the patch's snapshot.
@@ -75,9 +84,19 @@ impl Repository {
         let started = clock::unix_nanos() / 1_000_000_000;
         // After the sync, a write through a mapping updates the change time again.
         let open = |path: &Path| {
-            paths::sync(path).and_then(|()| Entry::root(path)).map_err(|it| unreadable(path, &it))
+            let synced = if patch.newest.is_some() { Ok(()) } else { paths::sync(path) };
+            synced.and_then(|()| Entry::root(path)).map_err(|it| unreadable(path, &it))
         };
         let root = volume.filter(|path| path.is_dir()).map(open).transpose()?;
+        if patch.scope == Scope::Missing {
+            let found = super::missing::find(
+                &*self.index_for_reading()?,
+                &node,
+                root.as_ref(),
+                Kept(keep),
+            )?;
+            return Ok(Difference { started, ..found });
+        }
         let mut comparison = Comparison {
             index: &*self.index_for_reading()?,
             patch,
@@ -87,6 +106,7 @@ impl Repository {
                 .is_some_and(|it| kernel::has_reliable_times(&it.file)),
             hole: sha256(&vec![0; HOLE_CHUNK_BYTES]),
             links: HashMap::new(),
+            removed: Removed::new(),
             found: Difference { started, ..Difference::default() },
         };
         let nodes = if node.is_dir() { children(comparison.index, &node, 0)? } else { vec![node] };
@@ -99,14 +119,50 @@ impl Repository {
                 comparison.differs(path);
             }
         }
-        Ok(comparison.found)
+        let Comparison { mut found, removed, .. } = comparison;
+        found.counts.bytes = found.bytes.saturating_add(found.unchanged_bytes);
+        for (dir, files) in removed {
+            let saved = self.newest_files(patch, &dir).unwrap_or_default();
+            found.counts.removed += files.len() as u64;
+            for (name, _) in files.iter().filter(|(name, size)| saved.get(name) != Some(size)) {
+                found.counts.unsaved += 1;
+                found.counts.example = dir.join(name).display().to_string();
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the sizes of the files that [`Patch::newest`] has in `dir`.
+    fn newest_files(&mut self, patch: &Patch, dir: &Path) -> Option<HashMap<OsString, u64>> {
+        let newest = patch.newest.as_ref().filter(|it| !it.is_empty() && **it != patch.snapshot)?;
+        let path: PathBuf = Path::new(&patch.path).iter().chain(dir).collect();
+        let node = self.find(newest, path.to_str()?).ok()?.node;
+        let all = children(&*self.index_for_reading().ok()?, &node, 0).ok()?;
+        let size = |it: &Node| if it.is_file() { it.meta.size } else { 0 };
+        Some(
+            all.iter()
+                .filter(|it| !it.is_dir())
+                .map(|it| (it.name().into_owned(), size(it)))
+                .collect(),
+        )
     }
 }
 
 impl Comparison<'_> {
-    fn directory(&mut self, dir: Option<&Entry>, parent: &Path, nodes: Vec<Node>) -> Result<()> {
+    fn directory(
+        &mut self,
+        dir: Option<&Entry>,
+        parent: &Path,
+        mut nodes: Vec<Node>,
+    ) -> Result<()> {
         let listed = dir.map(list).transpose().map_err(|error| unreadable(parent, &error))?;
         let mut present = listed.unwrap_or_default();
+        if let Scope::Names(names) = &self.patch.scope
+            && parent.as_os_str().is_empty()
+        {
+            present.retain(|name, _| names.contains(name));
+            nodes.retain(|it| names.contains(&it.name().into_owned()));
+        }
         for node in nodes {
             let name = node.name().into_owned();
             if !is_component(&name) {
@@ -131,7 +187,10 @@ impl Comparison<'_> {
             let holder = dir.filter(|_| self.leads_to_kept(&path)).and_then(|it| open(it, &path));
             match holder.filter(|it| it.meta.is_dir()) {
                 Some(holder) => self.directory(Some(&holder), &path, Vec::new())?,
-                None => self.differs(&path),
+                None => {
+                    self.count_removal(dir, &path);
+                    self.differs(&path);
+                }
             }
         }
         Ok(())
@@ -139,14 +198,22 @@ impl Comparison<'_> {
 
     /// `now` is the parent and the metadata of `path` in the volume.
     fn entry(&mut self, now: Option<(&Entry, Metadata)>, path: &Path, node: &Node) -> Result<()> {
+        let exists = now.as_ref().is_some_and(|it| it.1.is_dir() == node.is_dir());
+        if !exists {
+            self.count_removal(now.as_ref().map(|it| it.0), path);
+        }
+        self.found.counts.added +=
+            u64::from(!exists && !node.is_dir() && node.node_type != NodeType::Socket);
         if node.is_file() && !repair::is_lost(node) {
             let same = now.filter(|(dir, meta)| self.is_same_file(dir, path, meta, node));
+            self.found.counts.changed += u64::from(exists && same.is_none());
             self.file(path, node, same.map(|(_, meta)| meta.ino()));
             return Ok(());
         }
         let opened = now.and_then(|(dir, _)| open(dir, path)).filter(|it| has_shape(it, node));
         let is_same =
             opened.as_ref().is_some_and(|it| has_stat(&it.meta, node) && has_xattrs(it, node));
+        self.found.counts.changed += u64::from(exists && !is_same && !node.is_dir());
         // The download reports the damage.
         let nodes = unless_lost(children(self.index, node, path.iter().count()))?;
         if opened.is_none() || nodes.is_none() || !(is_same || node.is_dir()) {
@@ -179,6 +246,24 @@ impl Comparison<'_> {
         *sum = sum.saturating_add(bytes);
     }
 
+    /// Notes the files at and below `path` for a plan. A task may remove them meanwhile.
+    fn count_removal(&mut self, dir: Option<&Entry>, path: &Path) {
+        let Some(entry) = dir.filter(|_| self.patch.newest.is_some()).and_then(|it| open(it, path))
+        else {
+            return;
+        };
+        if entry.meta.is_dir() && crate::local::entries::check_depth(path).is_ok() {
+            for name in entry.names().unwrap_or_default() {
+                self.count_removal(Some(&entry), &path.join(name));
+            }
+        } else if let Some((parent, name)) = path.parent().zip(path.file_name())
+            && !entry.meta.file_type().is_socket()
+        {
+            let size = if entry.meta.is_file() { entry.meta.len() } else { 0 };
+            self.removed.entry(parent.to_owned()).or_default().push((name.to_owned(), size));
+        }
+    }
+
     fn differs(&mut self, path: &Path) {
         if !self.found.changes.covers(path) {
             self.found.changes.add_entry(path);
@@ -191,7 +276,7 @@ impl Comparison<'_> {
 
     fn is_same_file(&self, dir: &Entry, path: &Path, meta: &Metadata, node: &Node) -> bool {
         // A later write through a new link would also change the replaced data.
-        let has_new_links = meta.nlink() > node.meta.links.max(1);
+        let has_new_links = meta.nlink() > node.meta.links.max(1) && self.patch.newest.is_none();
         if !meta.is_file() || meta.len() != node.meta.size || !has_stat(meta, node) || has_new_links
         {
             return false;
@@ -200,7 +285,9 @@ impl Comparison<'_> {
         let is_untouched = (!self.patch.verifies
             && (node.meta.inode, node.meta.ctime) == (meta.ino(), Some(changed)))
             || self.patch.compared.is_some_and(|time| meta.ctime() < time - SETTLE_SECONDS);
+        let is_copy = node.meta.inode != meta.ino() || !self.has_reliable_times;
         (is_untouched && self.has_reliable_times)
+            || (self.patch.newest.is_some() && is_copy && meta.len() > MAX_PLAN_READ_BYTES)
             || open(dir, path).is_some_and(|it| {
                 it.meta.is_file() && has_xattrs(&it, node) && self.has_content(&it, node)
             })

@@ -15,6 +15,7 @@ mod index;
 mod lookup;
 mod maintain;
 mod meter;
+mod missing;
 mod pack;
 mod repair;
 mod restore;

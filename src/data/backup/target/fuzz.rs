@@ -5,6 +5,7 @@ use super::location::Location;
 /// Parses `text` as a target URL, a credentials file, a path in a volume, a pack header and a dump
 /// command. Panics if a URL changes its meaning when it is stored, or could pass an option to `ssh`.
 pub fn check(text: &str) {
+    drop(crate::loader::Loader::of(text).map(|it| it.adapt(text.as_bytes())));
     crate::repository::fuzz_header(text.as_bytes());
     crate::browse::fuzz(text);
     drop(crate::loader::Loader::of(text).map(|it| it.adapt(text.as_bytes())));

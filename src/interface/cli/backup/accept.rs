@@ -16,7 +16,7 @@ use crate::request::decode;
 /// removed. Needs a management token.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Volumes or dumps, as `backup status` names them
+    /// Volumes or dumps, as `backup status` names them, or deleted apps
     #[arg(value_name = "name", required = true)]
     names: Vec<String>,
     /// Name of the node, if several have such an item

@@ -8,8 +8,9 @@ use serde_json::json;
 use stead_api_client::v1;
 use stead_backup::request::{Options, Request};
 use stead_model::Timestamp;
+use stead_plan::counts::CountedPlan;
 use stead_sys::clock;
-use stead_view::{RestorePlan, RestoreRequest, RestoredVolume};
+use stead_view::{RestoreRequest, RestoredVolume};
 
 use super::secrets::AccessFlags;
 use super::{NANOS_PER_SEC, list, operation, point_in_time, time_and_age};
@@ -62,6 +63,9 @@ pub struct Args {
     #[arg(long, value_name = "PATH", conflicts_with_all = ["job", "all"],
         value_parser = clap::builder::NonEmptyStringValueParser::new())]
     path: Option<String>,
+    /// Bring back only the files that are missing, and leave all others as they are
+    #[arg(long, conflicts_with_all = ["all", "beside", "dump", "old_access"])]
+    missing: bool,
     /// Name of the node that receives a copy, or the data of a purged node [default: the node that
     /// has the data now]
     #[arg(long, value_name = "NAME", conflicts_with = "all")]
@@ -185,16 +189,21 @@ pub(crate) async fn run(args: &Args, connection: &Connection) -> Outcome {
     (subject.beside, subject.dry_run) = (args.beside, true);
     (options.path, options.to) = (text(&args.path), text(&args.to));
     (options.without_disk, options.load_dump) = (args.without_disk, args.dump);
-    options.old_access = args.old_access;
+    (options.old_access, options.only_missing) = (args.old_access, args.missing);
     let must_confirm = !(args.yes || args.beside || args.dry_run);
     if must_confirm {
         let plan = send(&client, &request, args.no_trash).await?;
-        output::note(format!("{}\n", describe(&plan)));
-        if !output::confirm("Replace the current data with that of this backup? (y/N)")? {
+        output::note(format!("{}\n", describe(&plan, args.missing)));
+        let question = if args.missing {
+            "Bring back the missing files? (y/N)"
+        } else {
+            "Replace the current data with that of this backup? (y/N)"
+        };
+        if !output::confirm(question)? {
             return Err(Failure::new("Nothing was restored"));
         }
         // A backup that completes in the meantime must not change the confirmed plan.
-        (request.subject.backup_id, request.subject.time) = (plan.backup_id, 0);
+        (request.subject.backup_id, request.subject.time) = (plan.plan.backup_id, 0);
     } else if request.options != Options::default() && !args.dry_run {
         // Fails if the leader would ignore an option.
         send(&client, &request, args.no_trash).await?;
@@ -202,7 +211,7 @@ pub(crate) async fn run(args: &Args, connection: &Connection) -> Outcome {
     request.subject.dry_run = args.dry_run;
     let plan = send(&client, &request, args.no_trash).await?;
     if !args.format.is_given() && !must_confirm {
-        output::line(describe(&plan));
+        output::line(describe(&plan, args.missing));
     }
     finish(&client, plan, args.detach, &args.format).await
 }
@@ -210,54 +219,62 @@ pub(crate) async fn run(args: &Args, connection: &Connection) -> Outcome {
 /// Waits for the restore that `plan` has started, if any, and prints its result.
 pub(crate) async fn finish(
     client: &Client,
-    mut plan: RestorePlan,
+    mut plan: CountedPlan,
     detach: bool,
     format: &OutputFormat,
 ) -> Outcome {
-    if let Some(started) = plan.operation.as_mut().filter(|_| !detach) {
+    if let Some(started) = plan.plan.operation.as_mut().filter(|_| !detach) {
         *started = operation::wait(client, &started.id).await?;
     }
-    match (format.render(&json!(plan))?, &plan.operation) {
+    match (format.render(&json!(plan))?, &plan.plan.operation) {
         (Some(text), _) => output::line(text),
         (None, Some(operation)) => operation::print_summary(operation),
         (None, None) => {}
     }
-    plan.operation.as_ref().map_or(Ok(0), operation::result)
+    plan.plan.operation.as_ref().map_or(Ok(0), operation::result)
 }
 
 pub(crate) async fn send(
     client: &Client,
     request: &Request,
     no_trash: bool,
-) -> Result<RestorePlan, Failure> {
+) -> Result<CountedPlan, Failure> {
     let query = Vec::from_iter(no_trash.then_some(("no_trash", "true")));
     let plan =
         client.call(v1::restore().query(&query).body(&request).json(), "Error restoring").await?;
     if request.options != Options::default() && plan["Options"] != json!(request.options) {
         return Err(Failure::new(
-            "The leader does not support -dump, -old-access, -path, -to, -target or -without-disk",
+            "The leader does not support -dump, -missing, -old-access, -path, -to, -target or -without-disk",
         )
         .hint("upgrade the servers"));
     }
     decode(plan)
 }
 
-fn describe(plan: &RestorePlan) -> String {
+fn describe(counted: &CountedPlan, only_missing: bool) -> String {
+    let plan = &counted.plan;
     let mut rows =
         vec![("Backup", plan.backup_id.clone()), ("Time", time_and_age(plan.backup_time))];
     if !plan.job.is_empty() {
         rows.push(("Job Definition", plan.job.clone()));
     }
     rows.push(("Restarted Jobs", format::or_none(&plan.stop_jobs.join(", "))));
-    let line = |volume: &RestoredVolume| {
+    let line = |(index, volume): (usize, &RestoredVolume)| {
         let destination = match volume.new_name.as_str() {
+            "" if only_missing => "adds the missing files",
             "" => "replaces the current data",
             name => name,
         };
-        row([&volume.name, &volume.node_name, &format::bytes(volume.size_bytes), destination])
+        row([
+            &volume.name,
+            &volume.node_name,
+            &format::bytes(volume.size_bytes),
+            &counted.files_of(index),
+            destination,
+        ])
     };
-    let header = ["Name", "Node", "Size", "Destination"];
-    let volumes = list::with_header(&header, plan.volumes.iter().map(line));
+    let header = ["Name", "Node", "Size", "Files", "Destination"];
+    let volumes = list::with_header(&header, plan.volumes.iter().enumerate().map(line));
     list::with_sections(
         list::after_warnings(&plan.warnings, &output::pairs(&rows)),
         [("Data", volumes)],

@@ -95,6 +95,9 @@ pub(crate) async fn undo(args: UndoArgs, connection: &Connection) -> Outcome {
     report_problems(&plan.preview)?;
     let target = plan.target.clone().unwrap_or_default();
     if target.version.is_none() {
+        if target.cause != "backup" {
+            output::note(format!("warning: {}", target.cause));
+        }
         return Box::pin(restore_backup(&args, &target.backup, connection)).await;
     }
     output::line(describe(&job.id, &plan, &target));

@@ -260,13 +260,14 @@ async fn from_backup(
     if uses_other_nodes(client, &request).await? {
         order.subject.node.clone_from(from);
     }
-    let backup = restore::send(client, &order, false).await.map_err(|failure| {
-        let text = format!(
-            "Node {from} is down, {error}, and no backup can be restored\n{}",
-            failure.text
-        );
-        Failure::new(text).hint(format!("the job starts again when {from} returns"))
-    })?;
+    let backup =
+        restore::send(client, &order, false).await.map(|it| it.plan).map_err(|failure| {
+            let text = format!(
+                "Node {from} is down, {error}, and no backup can be restored\n{}",
+                failure.text
+            );
+            Failure::new(text).hint(format!("the job starts again when {from} returns"))
+        })?;
     print_offer(client, offer, &backup, to).await;
     if args.dry_run {
         args.format.render(&json!(offer))?.into_iter().for_each(output::line);

@@ -43,6 +43,11 @@ pub(crate) async fn keep_image_volumes(
     alloc: Option<&Allocation>,
 ) -> Result<(), String> {
     let dir = client.image_volumes_dir(id);
+    if alloc.and_then(|it| it.job.as_deref()).is_some_and(stead_model::project::is_dump_test) {
+        let removed =
+            stead_sys::tasks::blocking(move || stead_sys::remove_tree::remove(&dir)).await;
+        return removed.map_err(|error| format!("failed to remove the test database: {error}"));
+    }
     let near = client.settings.alloc_dir.clone();
     let own = AllocDir::new(&near, id);
     let mounted = alloc.map(|alloc| mounted_dirs(alloc, &own)).unwrap_or_default();

@@ -28,6 +28,7 @@ pub(super) async fn run(
     flags: &ServerFlags,
     session: &mut Session,
     key: &RecoveryKey,
+    target: &stead_backup::target::Target,
 ) -> Result<Completed, Failure> {
     let mut progress = Progress::new();
     let (journal, warnings) = if plan.start == Start::Committed {
@@ -61,6 +62,8 @@ pub(super) async fn run(
                     is_drill: flags.drill,
                 };
                 restore.install_state(snapshot, key.expose(), changes).await?;
+                stead_backup::feature::offer_credentials(plan.data_dir(), target)
+                    .context("failed to store the credentials of the target")?;
             }
             Ok::<_, Failure>(warnings)
         };

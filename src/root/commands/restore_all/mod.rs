@@ -91,7 +91,9 @@ pub(crate) async fn run(args: &Args) -> Outcome {
                 return Err(Failure::new("Nothing was restored"));
             }
         }
-        let outcome = Box::pin(execute::run(&plan, &args.server, &mut session, &key)).await?;
+        let outcome =
+            Box::pin(execute::run(&plan, &args.server, &mut session, &key, &options.target))
+                .await?;
         report.complete(&plan, outcome);
     }
     session.close().await;

@@ -75,7 +75,7 @@ impl Report {
             missing: missing(plan),
             replaced: plan.conflicts.clone(),
             notes: notes(plan),
-            warnings: plan.warnings.clone(),
+            warnings: plan.warnings.iter().cloned().chain(unconfined(plan)).collect(),
         }
     }
 
@@ -153,6 +153,22 @@ fn missing(plan: &Plan<'_>) -> Vec<String> {
         format!("{}: {}{}", item.label(), item.reason, if item.is_suspect() { &copy } else { "" })
     };
     plan.lacking().filter(|item| item.is_lacking()).map(describe).collect()
+}
+
+/// Names the jobs that may keep files outside their volumes.
+fn unconfined(plan: &Plan<'_>) -> std::collections::BTreeSet<String> {
+    let jobs = plan
+        .lacking()
+        .filter(|it| it.has_cause(stead_backup::cause::Cause::Unconfined))
+        .flat_map(|it| &it.jobs);
+    let hint = "hint: copy its programs and files to this host first";
+    jobs.map(|it| {
+        format!(
+            "job {} has a `raw_exec` task, whose files on the host are in no backup; {hint}",
+            it.id
+        )
+    })
+    .collect()
 }
 
 fn stopped(JobRef { namespace, id }: &JobRef) -> String {

@@ -11,6 +11,7 @@
 
 mod alerts;
 pub(super) mod configure;
+pub(super) mod credentials;
 pub(super) mod data;
 mod deployments;
 pub(super) mod former;
@@ -28,6 +29,7 @@ mod runner;
 pub(super) mod setup;
 pub(super) mod status;
 mod targets;
+mod test_load;
 pub(super) mod test_restore;
 pub(super) mod trash;
 pub(super) mod upkeep;

@@ -196,7 +196,14 @@ pub(crate) async fn accept(
         return Err(fail(ErrorKind::Invalid, format!("expected 1 to {MAX_NAMES} names")));
     }
     let newest = newest_backup(cx, store).await?;
-    let found = request.names.iter().map(|name| find(&newest, name, &request));
+    let mut names = Vec::new();
+    for name in &request.names {
+        let is_item = newest.iter().flat_map(|it| &it.manifest.items).any(|it| it.name == *name);
+        let left =
+            if is_item { Vec::new() } else { left_by(cx, store, name, &request.namespace).await? };
+        names.extend(if left.is_empty() { vec![name.clone()] } else { left });
+    }
+    let found = names.iter().map(|name| find(&newest, name, &request));
     let mut accepted = found.collect::<NodeApiResult<Vec<Document>>>()?;
     let items: Vec<_> = accepted.iter().flat_map(|it| &it.manifest.items).map(item_view).collect();
     let _configuring = cx.configuring.lock().await;
@@ -211,6 +218,27 @@ pub(crate) async fn accept(
         accepted.pop();
     }
     store.put(ACCEPTED, &accepted).await.map(|()| items)
+}
+
+/// Returns the names of the items that backups keep only for the deleted app `id`.
+async fn left_by(
+    cx: &Backups,
+    store: &Store,
+    id: &str,
+    namespace: &str,
+) -> NodeApiResult<Vec<String>> {
+    let catalog = repository::read_catalog(cx, &Settings::require(store)?).await?;
+    let all = own_backups(store, &catalog);
+    let Some(newest) = all.first().map(|it| it.manifest) else { return Ok(Vec::new()) };
+    let app = [JobRef {
+        namespace: if namespace.is_empty() { "default" } else { namespace }.to_owned(),
+        id: id.to_owned(),
+    }];
+    let was_own = |item: &&Item| {
+        let last = all.iter().flat_map(|it| it.manifest.saved()).find(|it| it.is_same(item));
+        (item.is_retired() || newest.is_orphan(item)) && last.is_some_and(|it| it.jobs == app)
+    };
+    Ok(newest.items.iter().filter(was_own).map(|it| it.name.clone()).collect())
 }
 
 /// Returns the newest backup from each target that has it. Each was compared with the history of

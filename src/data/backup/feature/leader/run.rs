@@ -102,6 +102,14 @@ pub(super) async fn back_up(
     let mut backup = Document { manifest, details };
     let notices = Box::pin(review(cx, store, &mut session, &earlier, &start, &mut backup)).await?;
     catalog::write(&mut session, &backup).await?;
+    for item in backup.manifest.saved().filter(|it| it.reason == crate::loader::NOT_LOADABLE) {
+        let last = earlier.backups.iter().flat_map(Manifest::saved).find(|it| it.is_namesake(item));
+        if last.is_none_or(|it| it.reason != item.reason) {
+            let hint =
+                "hint: if it is such a database, replace the command with `postgres` or `mariadb`";
+            operation.warn(format!("{}: {}; {hint}", item.label(), item.reason));
+        }
+    }
     for notice in notices {
         notice.send(cx, operation).await;
     }
@@ -204,7 +212,9 @@ async fn report(store: &Store, manifest: &Manifest, operation: &Operation) -> St
     let describe = |item: &Item| format!("{}: {}", item.label(), item.reason);
     let failed = manifest.items.iter().filter(|item| item.status == Status::Failed);
     let failed: Vec<String> = failed.map(describe).collect();
-    let is_notable = |item: &&Item| item.status == Status::Saved && !item.reason.is_empty();
+    let is_notable = |item: &&Item| {
+        item.status == Status::Saved && !["", crate::loader::NOT_LOADABLE].contains(&&*item.reason)
+    };
     operation.update(|view| {
         (view.size_bytes, view.added_bytes) = (manifest.size_bytes(), manifest.added_bytes());
         view.warnings.extend(failed.iter().skip(1).cloned());

@@ -42,6 +42,10 @@ pub(crate) async fn lead(cx: &Arc<Backups>, store: &Store) {
     cx.elected.store(elected, Ordering::Relaxed);
     let stop = cx.tasks.stop_token();
     let operate = async {
+        super::test_load::remove(store).boxed().await;
+        if let Err(error) = super::credentials::adopt(cx, store).boxed().await {
+            tracing::warn!(%error, "failed to check the backup credentials of a rebuild");
+        }
         let changes = store.changes();
         while !stop.is_cancelled() {
             // The box exists only during a step, so that an idle leader holds no large future.

@@ -114,6 +114,7 @@ async fn test(
                     hint: repeat the test once an app has stored data";
         return Err(refuse(text.to_owned()));
     }
+    let dumps = super::test_load::all(cx, store, settings, backup, operation).await?;
     operation.update(|view| view.size_bytes = backup.size_bytes());
     let rest = match only_read {
         0 => String::new(),
@@ -124,9 +125,10 @@ async fn test(
     };
     let (jobs, files, volumes) =
         (counted(state.jobs, "job"), counted(files, "file"), counted(volumes, "volume"));
-    Ok(format!(
+    let first = format!(
         "Restored and verified {jobs}, and {files} in {volumes}, from backup {backup_id}{rest}"
-    ))
+    );
+    Ok([vec![first], dumps].concat().join("; "))
 }
 
 /// Fails if the backup predates a service's volume. Returns whether any service writes to one.

@@ -240,6 +240,9 @@ async fn prune(
     // The manifests go first, so that an interruption leaves no backup without its data.
     let (manifests, rest) = catalog.removable(&remove, time);
     session.forget(&[manifests, rest].concat()).await?;
+    if !Results::read(store, &settings.name)?.is_damaged {
+        Box::pin(thin(cx, store, settings, &catalog, &keep, &mut session)).await?;
+    }
     drop(planning);
 
     operation.phase("deleting unused data");
@@ -271,13 +274,47 @@ fn divide<'a>(
     let state = store.0.state();
     let cluster_id = state.cluster_id().unwrap_or_default();
     let kept = retention::kept(&catalog.backups, &settings.config, cluster_id);
-    let mut needed = [cx.queue.needed_backups(), recent::bases(store)?].concat();
-    let newest = catalog.backups.iter().find(|it| it.cluster_id == cluster_id);
-    needed.extend(
-        newest.iter().flat_map(|it| &catalog.details(&it.id).doubts).map(|it| it.backup_id.clone()),
-    );
+    let needed = needed(cx, store, catalog)?;
     Ok(catalog
         .backups
         .iter()
         .partition(|it| kept.contains(it.id.as_str()) || needed.contains(&it.id)))
+}
+
+fn newest<'a>(store: &Store, catalog: &'a Catalog) -> Option<&'a Manifest> {
+    catalog
+        .backups
+        .iter()
+        .find(|it| it.cluster_id == store.0.state().cluster_id().unwrap_or_default())
+}
+
+/// Returns the IDs of the backups that a loss of files or a restore keeps.
+fn needed(cx: &Backups, store: &Store, catalog: &Catalog) -> NodeApiResult<Vec<String>> {
+    let doubts = newest(store, catalog).into_iter().flat_map(|it| &catalog.details(&it.id).doubts);
+    Ok([
+        cx.queue.needed_backups(),
+        recent::bases(store)?,
+        doubts.map(|it| it.backup_id.clone()).collect(),
+    ]
+    .concat())
+}
+
+/// Reduces the backups that stay only for a last copy to the data of its job.
+async fn thin(
+    cx: &Backups,
+    store: &Store,
+    settings: &Settings,
+    catalog: &Catalog,
+    kept: &[&Manifest],
+    session: &mut crate::Session,
+) -> NodeApiResult<()> {
+    let Some(newest) = newest(store, catalog).filter(|it| it.is_complete()) else { return Ok(()) };
+    let whole = retention::kept_whole(&catalog.backups, &settings.config, &newest.cluster_id);
+    let needed = needed(cx, store, catalog)?;
+    for backup in kept {
+        if !whole.contains(backup.id.as_str()) && !needed.contains(&backup.id) {
+            catalog.replace(session, retention::thinned(backup, newest)).await?;
+        }
+    }
+    Ok(())
 }

@@ -40,6 +40,10 @@ pub(crate) struct Wanted {
     pub piece: Option<Piece>,
     /// Whether data that exists stays as it is.
     pub only_if_lost: bool,
+    /// The same for each file. Version 0.4.0 ignores it, and counts no files.
+    pub only_missing: bool,
+    /// The snapshot of the item in its newest backup.
+    pub newest: String,
 }
 
 /// A file or directory in a volume. Its paths are relative to the volume.
@@ -49,6 +53,9 @@ pub(crate) struct Piece {
     pub is_file: bool,
     /// Outermost first.
     pub parents: Vec<Directory>,
+    /// Whether the backup has the file as a database with a log.
+    #[serde(default)]
+    pub has_log: bool,
 }
 
 impl Wanted {

@@ -14,6 +14,7 @@ use stead_sys::{mount_table, quota};
 use stead_trash::{Worth, disk};
 
 use super::destination::{self, Destination, Wanted};
+use super::extent::{self, Extent};
 use super::journal::{Entry, Operation};
 use super::patch::{Draft, Progress};
 use super::survey::Survey;
@@ -21,9 +22,11 @@ use super::{Local, Repository, failed, in_volume, space, spared, stage};
 use crate::details::{Link, Place};
 use crate::local::copier::check_space;
 use crate::local::links::{self, Resolved};
+use crate::local::patch::Scope;
 use crate::local::{directories, paths};
 use crate::manifest::{Item, Kind};
 use crate::{Session, damage};
+use stead_plan::counts::Counts;
 
 /// Interval of the checks of the free space during a download.
 pub(super) const SPACE_INTERVAL: Duration = Duration::from_millis(200);
@@ -68,6 +71,8 @@ pub(crate) struct Staged {
     pub has_patches: bool,
     /// The items that fit only if entries of the trash are deleted.
     pub evicting: Vec<String>,
+    /// For each item of a dry run.
+    pub counts: Vec<Option<Counts>>,
 }
 
 struct Download<'a> {
@@ -104,13 +109,23 @@ pub(super) async fn run(
     for destination in &all {
         locations[destination.index].clone_from(&destination.location);
     }
-    let result = Staged { locations, evicting: order.evicting.clone(), ..Staged::default() };
+    let mut result = Staged { locations, evicting: order.evicting.clone(), ..Staged::default() };
+    let mut session = Session::open(&repository.options(local.cx)).await?;
     if order.dry_run {
-        let evicting = Box::pin(space::check(local, survey, repository, &all)).await?;
+        result.counts.resize(order.wanted.len(), None);
+        for it in &all {
+            let (counts, is_needed) = Box::pin(extent::count(&mut session, it, &all)).await?;
+            result.counts[it.index] = counts;
+            if !is_needed {
+                result.locations[it.index].clear();
+            }
+        }
+        let evicting =
+            Box::pin(space::check(local, survey, repository, &mut session, &all, &result.counts))
+                .await?;
         return Ok(Staged { links, evicting, ..result });
     }
     links.extend_from_slice(&order.links);
-    let session = Session::open(&repository.options(local.cx)).await?;
     let patch_source = (order.staging == Staging::Difference).then_some(repository);
     let mut download =
         Download { local, survey, session, patch_source, operation: Operation::new(id), result };
@@ -186,6 +201,11 @@ impl Download<'_> {
         if let Some(outer) = outer.filter(|_| data.kind != Kind::Dump) {
             return self.stage_nested(wanted, entry.clone(), outer).await;
         }
+        match Extent::of(destination) {
+            Extent::Whole => {}
+            Extent::Part(scope) => return Box::pin(self.stage_part(destination, all, scope)).await,
+            Extent::Nothing { .. } => return Ok(false),
+        }
         let mut draft = match self.patch_source {
             Some(it) => {
                 Draft::new(&mut self.session, it, destination, all, wanted.piece.is_some()).await?
@@ -211,6 +231,30 @@ impl Download<'_> {
         Ok(true)
     }
 
+    async fn stage_part(
+        &mut self,
+        it: &Destination<'_>,
+        all: &[Destination<'_>],
+        scope: Scope,
+    ) -> NodeApiResult<bool> {
+        let (is_database, damaged) = (scope != Scope::Missing, self.result.missing.len());
+        let found =
+            extent::draft(&mut self.session, self.survey, &self.operation.id, it, all, scope)
+                .await?;
+        let Some((entry, draft)) = found else {
+            self.result
+                .missing
+                .push(format!("{}, which has a damaged directory", it.wanted.data().name));
+            return Ok(false);
+        };
+        let wanted = Wanted { excluded: Vec::new(), ..it.wanted.clone() };
+        let is_staged = self.stage_alone(&wanted, entry, Some(draft)).await?.is_some();
+        if is_staged && is_database && self.result.missing.len() > damaged {
+            return self.drop_last().await.map(|()| false);
+        }
+        Ok(is_staged)
+    }
+
     async fn stage_alone(
         &mut self,
         wanted: &Wanted,
@@ -219,7 +263,7 @@ impl Download<'_> {
     ) -> NodeApiResult<Option<Entry>> {
         if let Some(draft) = &draft {
             (entry.keep, entry.patch) = (draft.keep.clone(), Some(Progress::default()));
-            self.result.has_patches = true;
+            self.result.has_patches |= !draft.patch.is_single;
         }
         let entry = self.operation.add(self.local, self.survey, entry).await?;
         let bytes = draft.as_ref().map_or(wanted.item.size_bytes, |it| it.difference.bytes);

@@ -12,7 +12,7 @@ use stead_view::TrashEntry;
 use super::destination::DUMPS_DIR;
 use super::journal::{self, Entry, Operation, Phase};
 use super::{Local, failed, patch};
-use crate::local::patch::Patch;
+use crate::local::patch::{Patch, Scope};
 use crate::local::{paths, vacate};
 use crate::trashed;
 
@@ -47,12 +47,19 @@ fn put_entry(trash: &Trash, operation: &Operation, entry: &Entry) -> io::Result<
             fs::File::open(data.with_file_name(""))?.sync_all()
         });
     }
-    let keeps_empty = entry.is_piece && operation.phase == Phase::Committed;
+    // The undo of a restore needs an entry, even for a volume that was empty.
+    let keeps_empty =
+        (entry.is_piece || !operation.locations.is_empty()) && operation.phase == Phase::Committed;
     if !leftover.exists() || (entry.patch.is_none() && !keeps_empty) {
         return trash.put(&record, leftover, near);
     }
     let patch = if entry.patch.is_some() {
-        Some(Patch { compared: None, verifies: false, ..Patch::read(&patch::file(entry))? })
+        Some(Patch {
+            compared: None,
+            verifies: false,
+            scope: Scope::All,
+            ..Patch::read(&patch::file(entry))?
+        })
     } else if entry.is_new && disk::is_empty(leftover)? {
         // An undo must remove the piece, and not bring back its empty placeholder.
         paths::remove(leftover)?;

@@ -21,6 +21,7 @@ mod describe;
 mod destination;
 mod download;
 mod dump;
+mod extent;
 pub(super) mod files;
 mod images;
 mod in_volume;
@@ -40,6 +41,7 @@ mod survey;
 mod swap;
 mod test_restore;
 mod trash;
+mod unpack;
 mod upload;
 mod written;
 
@@ -62,12 +64,13 @@ pub use self::capture::{PauseLimit, is_being_replaced, pause_writers};
 pub(crate) use self::destination::{Piece, Wanted};
 pub(crate) use self::download::{Order, Staging};
 pub(crate) use self::images::ImageRequest;
+pub(crate) use self::load::DumpStep;
 use self::protocol::{Event, Request};
 pub(crate) use self::protocol::{Progress, Repository};
 #[doc(hidden)]
 pub use self::remote::directory_targets;
 pub(super) use self::remote::{
-    backup, copies, describe, download, images, load_dump, probe, test_restore,
+    backup, copies, describe, download, dump_step, images, load_dump, probe, test_restore,
 };
 pub use self::remote::{
     commit, empty_trash, inventory, pending, roll_back_failed_update, snapshot, stage_trash, swap,
@@ -257,6 +260,7 @@ async fn dispatch(local: &Local<'_>, call: Request) -> NodeApiResult<Value> {
         Request::Images(request) => Box::pin(images::serve(local, request)).await?,
         Request::Copies => json!(leftovers::list(local).await?),
         Request::LoadDump { id, dump } => json!(Box::pin(load::run(local, &id, &dump)).await?),
+        Request::Dump { id, step } => json!(Box::pin(load::serve(local, &id, *step)).await?),
         Request::Probe { repository } => json!(upload::probe(local, &repository).await?),
         Request::Backup { repository, backup_id, uses } => {
             json!(upload::backup(local, &repository, &backup_id, uses).await?)

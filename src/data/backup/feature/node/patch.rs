@@ -20,7 +20,7 @@ use super::journal::{Entry, Operation};
 use super::{Local, Repository, failed, in_volume};
 use crate::error::{name_files, unless_lost};
 use crate::local::copier::check_space;
-use crate::local::patch::Patch;
+use crate::local::patch::{Patch, Scope};
 use crate::local::paths;
 use crate::repository::Difference;
 use crate::{EngineError, Failure, Salvaged, Session};
@@ -69,7 +69,7 @@ impl Progress {
 
 /// A patch with the entries that it lacks.
 pub(super) struct Draft {
-    patch: Patch,
+    pub patch: Patch,
     pub difference: Difference,
     /// The paths that were not compared.
     pub keep: Vec<String>,
@@ -123,7 +123,10 @@ impl Draft {
 
     /// Records that the entry's tree has the downloaded entries.
     pub(super) fn commit(self, entry: &Entry) -> NodeApiResult<()> {
-        let changes = self.patch.changes.with(self.difference.changes);
+        let mut changes = self.patch.changes.with(self.difference.changes);
+        if self.patch.is_single {
+            changes.dirs.clear();
+        }
         let patch = Patch { changes, compared: Some(self.difference.started), ..self.patch };
         cpu_bound(|| patch.write(&file(entry))).map_err(failed("record the changed files"))
     }
@@ -138,6 +141,13 @@ pub(super) fn file(entry: &Entry) -> PathBuf {
 pub(super) async fn complete(local: &Local<'_>, entry: &Entry, tree: &Path) -> NodeApiResult<()> {
     let patch = cpu_bound(|| Patch::read(&file(entry)))
         .map_err(failed("read the list of changed files"))?;
+    if patch.scope == Scope::Missing && tree == entry.staged() {
+        // A task may have created one of the files since the download.
+        let narrow = || {
+            Patch { changes: patch.changes.missing_in(&entry.path)?, ..patch }.write(&file(entry))
+        };
+        return cpu_bound(narrow).map_err(failed("record the missing files"));
+    }
     if patch.is_single {
         return Ok(());
     }

@@ -144,6 +144,10 @@ pub(super) enum Request {
         id: String,
         dump: Box<Item>,
     },
+    Dump {
+        id: String,
+        step: Box<super::DumpStep>,
+    },
     Undo {
         id: String,
         #[serde(default)]
@@ -188,6 +192,7 @@ impl Request {
             Self::Images(_) => "images",
             Self::LoadDump { .. } => "load-dump",
             Self::Copies => "copies",
+            Self::Dump { .. } => "dump",
             Self::Probe { .. } => "probe",
             Self::Backup { .. } => "backup",
             Self::Download { .. } => "download",
@@ -224,6 +229,7 @@ impl Request {
             | Self::Warm { id, .. }
             | Self::Swap { id, .. }
             | Self::LoadDump { id, .. }
+            | Self::Dump { id, .. }
             | Self::StageTrash { id, .. }
             | Self::Undo { id, .. }
             | Self::Commit { id, .. } => Some(id),

@@ -107,6 +107,21 @@ pub(crate) async fn load_dump(
         .await
 }
 
+/// Returns the reason if the node has skipped the step.
+pub(crate) async fn dump_step(
+    cx: &Backups,
+    node: &Arc<Node>,
+    id: &str,
+    step: super::DumpStep,
+) -> NodeApiResult<Option<String>> {
+    match call(cx, node, Request::Dump { id: id.to_owned(), step: Box::new(step) }, drop).await {
+        Err(error) if is_unsupported(&error) => {
+            Ok(Some(format!("node {} runs an earlier version", node.name)))
+        }
+        result => result,
+    }
+}
+
 /// Checks that the node can write to the repository, and returns warnings.
 pub(crate) async fn probe(
     cx: &Backups,

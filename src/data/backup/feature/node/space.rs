@@ -14,6 +14,7 @@ use super::{Local, Repository, failed, stage};
 use crate::Session;
 use crate::local::paths;
 use crate::local::space::Budget;
+use stead_plan::counts::Counts;
 
 /// Reads the repository only if whole copies would not fit. Returns the names of the items for which
 /// the trash must give up more than snapshots.
@@ -21,7 +22,9 @@ pub(super) async fn check(
     local: &Local<'_>,
     survey: &Survey,
     repository: &Repository,
+    session: &mut Session,
     all: &[Destination<'_>],
+    counts: &[Option<Counts>],
 ) -> NodeApiResult<Vec<String>> {
     let mut downloads = Vec::new();
     for it in all.iter().filter(|it| !it.wanted.item.snapshot.is_empty()) {
@@ -29,22 +32,22 @@ pub(super) async fn check(
         downloads.push((it, dir.map_err(failed("check the free disk space"))?));
     }
     let (mut budget, mut evicting) = (Budget::default(), Vec::new());
-    // The size of a directory within a volume is not known yet.
+    let counted = |it: &Destination<'_>| counts[it.index].as_ref().map(|it| it.bytes);
     if downloads.iter().all(|(it, dir)| {
-        it.wanted.piece.is_none() && budget.take(dir, it.wanted.item.size_bytes, 0).is_ok()
+        budget.take(dir, counted(it).unwrap_or(it.wanted.item.size_bytes), 0).is_ok()
     }) {
         return Ok(evicting);
     }
-    let mut session = Session::open(&repository.options(local.cx)).await?;
     let (mut budget, mut whole) = (Budget::default(), Vec::new());
     for (it, dir) in downloads {
         if whole.iter().any(|outer| stage::is_nested(&it.entry, outer)) {
             continue;
         }
         let (data, volume) = (it.wanted.data(), &it.entry.path);
-        let draft = Draft::new(&mut session, repository, it, all, false).await?;
+        let draft = Draft::new(session, repository, it, all, false).await?;
         whole.extend(draft.is_none().then(|| it.entry.clone()));
         let bytes = match draft {
+            _ if it.wanted.only_missing => counted(it).unwrap_or_default(),
             Some(draft) if disk::is_same(&dir, volume) => draft.difference.bytes,
             // The replaced files are copied too.
             Some(Draft { difference, .. }) => {

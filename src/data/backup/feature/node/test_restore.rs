@@ -91,7 +91,7 @@ async fn restore(local: &Local<'_>, session: &mut Session, item: &Item, dir: &Pa
 }
 
 /// Returns whether the disk stays below [`MAX_USED_PERCENT`] with `bytes` more.
-fn has_room(dir: &Path, bytes: u64) -> bool {
+pub(super) fn has_room(dir: &Path, bytes: u64) -> bool {
     let (Ok(space), Ok(stat)) = (quota::space(dir), statvfs(dir)) else { return false };
     let blocks =
         percent_used(space.used.saturating_add(bytes), space.available.saturating_sub(bytes));

@@ -216,7 +216,14 @@ impl Run<'_> {
             let on_progress = local.phase(format!("dumping {}", item.name));
             let dumped = dump::run_when_ready(local, task, command, &path, on_progress).await;
             let source = dumped.map(|()| Source::File(path.clone())).map_err(|it| it.to_string());
-            self.save(Item { method: "dump".to_owned(), ..item.clone() }, source).await?;
+            let is_manual = source.is_ok()
+                && !super::load::is_possible(local, task, &command.command, &path).await;
+            let reason = if is_manual {
+                crate::loader::NOT_LOADABLE.to_owned()
+            } else {
+                item.reason.clone()
+            };
+            self.save(Item { method: "dump".to_owned(), reason, ..item.clone() }, source).await?;
             journal::remove_dir(&path).await?;
         }
         let (recovery, dir) = (std::sync::Arc::clone(&local.cx.recovery), path.clone());

@@ -33,6 +33,9 @@ pub(super) struct Key {
 pub(super) struct Chunk {
     pub id: Id,
     pub length: u64,
+    /// The start of its BLAKE3 hash, if it was just read from a large file. That finds the unchanged
+    /// chunks in a pause several times faster than SHA-256.
+    pub quick: Option<[u8; 15]>,
 }
 
 /// The attributes of a regular file.

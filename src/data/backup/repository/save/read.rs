@@ -34,6 +34,8 @@ use crate::repository::walk::{open_path, unless_removed, unreadable};
 
 /// Attempts of the last pass to read a file that a process keeps rewriting.
 const MAX_READS: usize = 3;
+/// The size of a file from which its chunks get [`Chunk::quick`].
+const MIN_QUICK_BYTES: u64 = 32 << 20;
 
 /// The settings of one pass.
 #[derive(Clone, Copy, Default)]
@@ -102,7 +104,9 @@ impl<'a> Reader<'a> {
             inode.stat.size = reflink.metadata().map_err(failed)?.len();
             return Ok(Some(outcome));
         }
-        let compares = self.pass.spool.is_some() || self.root.times == Times::Ignored;
+        let compares = self.pass.spool.is_some()
+            || self.root.times == Times::Ignored
+            || known.chunks.iter().any(|it| it.quick.is_some());
         let earlier = if compares { &*known.chunks } else { &[] };
         inode.set_chunks(self.content(lanes, &file, &pending.path, size, earlier)?);
         if inode.stat.size < size
@@ -154,6 +158,10 @@ impl<'a> Reader<'a> {
         earlier: &[Chunk],
     ) -> Result<Vec<Chunk>> {
         let failed = |error: io::Error| unreadable(&self.root.path.join(path), &error);
+        let is_hashed = size >= MIN_QUICK_BYTES && (!self.pass.is_last || !earlier.is_empty());
+        let quick_hash = |content: &[u8]| {
+            is_hashed.then(|| blake3::hash(content).as_bytes().first_chunk().copied()).flatten()
+        };
         let (mut kept, mut end) = (Vec::new(), 0);
         // The last boundary was the end of the file.
         for chunk in &earlier[..earlier.len().saturating_sub(1)] {
@@ -168,11 +176,19 @@ impl<'a> Reader<'a> {
                 return Ok(chunk);
             }
             let mut buffer = vec![0; usize::try_from(chunk.length).unwrap_or_default()];
-            self.store(lane, read_block(file, &mut buffer, offset).map_err(failed)?)
+            let content = read_block(file, &mut buffer, offset).map_err(failed)?;
+            let quick = quick_hash(content);
+            if quick.is_some() && quick == chunk.quick {
+                self.packer.meter.add(chunk.length);
+                return Ok(chunk);
+            }
+            self.store(lane, content, quick)
         })?;
         let rest = self.packer.chunker.split(file, end, size);
-        chunks
-            .extend(parallel::map(lanes, rest, |lane, it| self.store(lane, &it.map_err(failed)?))?);
+        chunks.extend(parallel::map(lanes, rest, |lane, it| {
+            let content = it.map_err(failed)?;
+            self.store(lane, &content, quick_hash(&content))
+        })?);
         chunks.retain(|chunk| chunk.length > 0);
         Ok(chunks)
     }
@@ -183,7 +199,7 @@ impl<'a> Reader<'a> {
                 .is_ok_and(|data| data.is_none_or(|start| start >= offset + chunk.length))
     }
 
-    fn store(&self, lane: &mut Lane, content: &[u8]) -> Result<Chunk> {
+    fn store(&self, lane: &mut Lane, content: &[u8], quick: Option<[u8; 15]>) -> Result<Chunk> {
         let (id, length) = (sha256(content), content.len() as u64);
         // Without disk space for the spool, the upload extends the pause.
         let is_staged = |spool: &Spool| self.packer.has_data(id) || spool.add(id, content).is_ok();
@@ -191,7 +207,7 @@ impl<'a> Reader<'a> {
             self.packer.add(lane, BlobType::Data, id, content)?;
         }
         self.packer.meter.add(length);
-        Ok(Chunk { id, length })
+        Ok(Chunk { id, length, quick })
     }
 }
 

@@ -53,7 +53,11 @@ fn read_intact(packer: &Packer, id: TreeId) -> Result<Option<Vec<Node>>> {
 fn inode(index: &Index, node: Node) -> Option<(Key, Box<Inode>)> {
     let ids = node.content.as_ref().filter(|_| node.is_file())?.iter();
     let chunks = ids.map(|id| {
-        Some(Chunk { id: **id, length: index.reusable(BlobType::Data, **id)?.entry.size() })
+        Some(Chunk {
+            id: **id,
+            length: index.reusable(BlobType::Data, **id)?.entry.size(),
+            quick: None,
+        })
     });
     let mut inode = Box::new(Inode { version: node.meta.ctime, ..Inode::default() });
     inode.set_chunks(chunks.collect::<Option<_>>()?);

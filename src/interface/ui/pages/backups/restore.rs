@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 use stead_api_client::v1;
-use stead_view::{Backup, JobStub, RestorePlan, RestoreRequest};
+use stead_plan::counts::CountedPlan;
+use stead_view::{Backup, JobStub, RestoreRequest};
 
 use super::{cluster, nanos, paragraphs};
 use crate::context::Context;
@@ -38,9 +39,11 @@ pub(super) async fn form(cx: &Context) -> Result<Page> {
     }
     let jobs = cx.api.optional(v1::jobs().namespace("*")).await?.unwrap_or_default();
     let may_restore = cx.api.may(v1::restore()).await;
+    let (path, is_folder) = (cx.query.get("path"), cx.query.get("folder") == "true");
     let mode = html! {
         select name="beside" {
-            option value="" { "In place of the current data" }
+            option value="missing" selected[is_folder] { "Bring back what is missing" }
+            option value="" selected[!is_folder] { "In place of the current data" }
             option value="true" { "Beside it, in new volumes" }
         }
     };
@@ -52,6 +55,7 @@ pub(super) async fn form(cx: &Context) -> Result<Page> {
                 (field("App or volume", &subject_select(cx, &subjects(&backups, &jobs)), ""))
                 (field("Backup", &backup_select(cx, &backups), ""))
                 (field("Destination", &mode, ""))
+                @if !path.is_empty() { (field("Folder or file", &html! { input name="path" value=(path); }, "")) }
             }
             .form-error role="alert" data-keep {}
             .buttons {
@@ -130,20 +134,28 @@ fn request(cx: &Context) -> RestoreRequest {
     let [kind, name, namespace, node]: [String; 4] =
         stead_sys::json::from_str(cx.form.get("subject")).unwrap_or_default();
     let (job, volume) = if kind == "job" { (name, String::new()) } else { (String::new(), name) };
-    let (backup_id, beside) = (cx.form.get("backup").to_owned(), cx.form.flag("beside"));
+    let (backup_id, beside) = (cx.form.get("backup").to_owned(), cx.form.get("beside") == "true");
     RestoreRequest { volume, job, namespace, node, backup_id, beside, ..RestoreRequest::default() }
 }
 
-/// Adds the form's target to a request.
+fn only_missing(cx: &Context) -> bool {
+    cx.form.get("beside") == "missing"
+}
+
+/// Adds the form's options to a request.
 fn body(cx: &Context, request: &RestoreRequest) -> Value {
     let mut body = json!(request);
     body["Target"] = json!(cx.form.get("from"));
+    body["Path"] = json!(cx.form.get("path"));
+    body["OnlyMissing"] = json!(only_missing(cx));
     body
 }
 
 pub(super) async fn plan(cx: &Context) -> Result<Outcome> {
     let request = RestoreRequest { dry_run: true, ..request(cx) };
-    let plan = cx.api.call(v1::restore().body(&body(cx, &request))).await?;
+    let counted: CountedPlan =
+        cx.api.call(v1::restore().body(&body(cx, &request)).read_as()).await?;
+    let plan = &counted.plan;
     let name = cluster::name(if request.job.is_empty() { &request.volume } else { &request.job });
     // The button names the planned backup, so a newer one cannot take its place.
     let start = Action::new(format!("Restore {name}"), "/ui/backups/restore")
@@ -151,8 +163,9 @@ pub(super) async fn plan(cx: &Context) -> Result<Outcome> {
         .field("subject", cx.form.get("subject"))
         .field("from", cx.form.get("from"))
         .field("backup", &plan.backup_id)
-        .field("beside", request.beside);
-    let start = if request.beside {
+        .field("path", cx.form.get("path"))
+        .field("beside", cx.form.get("beside"));
+    let start = if request.beside || only_missing(cx) {
         start.primary()
     } else {
         start.destructive(
@@ -160,7 +173,7 @@ pub(super) async fn plan(cx: &Context) -> Result<Outcome> {
             "The current data goes to the trash for 7 days. If the restore fails, it stays in place.",
         )
     };
-    let plan = card("Plan", &html! { (describe(&plan, cx.now)) .buttons { (start) } });
+    let plan = card("Plan", &html! { (describe(cx, &counted)) .buttons { (start) } });
     Ok(Outcome::show(html! { div data-widget="reveal" { (plan) } }))
 }
 
@@ -169,20 +182,23 @@ pub(super) async fn start(cx: &Context) -> Result<Outcome> {
     Ok(Outcome::done("Started the restore").then_go(Section::BACKUPS.url))
 }
 
-fn describe(plan: &RestorePlan, now: i64) -> Markup {
+fn describe(cx: &Context, counted: &CountedPlan) -> Markup {
+    let (plan, now) = (&counted.plan, cx.now);
     let time = nanos(plan.backup_time);
     let backup = html! { (format::time(time)) ", " (format::ago(time, now)) };
     let names: Vec<&str> =
         plan.stop_jobs.iter().map(|it| it.trim_start_matches("default/")).collect();
     let jobs = if names.is_empty() { "None".to_owned() } else { names.join(", ") };
-    let head = html! { th { "Data" } th.optional { "Node" } th { "Destination" } th.optional.number { "Size" } };
+    let head = html! { th { "Data" } th.optional { "Node" } th { "Files" } th { "Destination" } th.optional.number { "Size" } };
     let rows = html! {
-        @for volume in &plan.volumes {
+        @for (index, volume) in plan.volumes.iter().enumerate() {
             tr {
                 td.cluster-name { (cluster::name(&volume.name)) }
                 td.optional.cluster-name { (cluster::name(&volume.node_name)) }
+                td { (counted.files_of(index)) }
                 td.cluster-name {
-                    @if volume.new_name.is_empty() { "Replaces the current data" } @else { (cluster::mono(&volume.new_name)) }
+                    @if only_missing(cx) { "Adds the missing files" }
+                    @else if volume.new_name.is_empty() { "Replaces the current data" } @else { (cluster::mono(&volume.new_name)) }
                 }
                 td.optional.number { (format::bytes(volume.size_bytes)) }
             }

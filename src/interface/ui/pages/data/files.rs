@@ -137,14 +137,20 @@ fn content(cx: &Context, listing: &DataListing) -> Markup {
 fn backup_notice(cx: &Context, copy: &DataCopy) -> Markup {
     let subject =
         ["volume", cx.query.get("volume"), cx.query.get("namespace"), copy.node_name.as_str()];
+    let path = cx.query.get("path");
     let restore = link::with_query(
         &backups::restore_url(subject),
-        &[("backup", copy.backup_id.as_str()), ("from", copy.target.as_str())],
+        &[
+            ("backup", copy.backup_id.as_str()),
+            ("from", copy.target.as_str()),
+            ("path", path),
+            ("folder", if path.is_empty() { "" } else { "true" }),
+        ],
     );
     let body = html! {
         p { "Made " (format::time(nanos(copy.time))) }
         (paragraphs(&[&copy.fault]))
-        @if cx.allows(Permission::Management) { .buttons { a.button.small href=(restore) { "Restore this volume" } } }
+        @if cx.allows(Permission::Management) { .buttons { a.button.small href=(restore) { @if path.is_empty() { "Restore this volume" } @else { "Restore this folder" } } } }
     };
     notice(
         if copy.fault.is_empty() { Tone::Info } else { Tone::Warning },

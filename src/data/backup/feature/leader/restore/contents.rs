@@ -54,6 +54,8 @@ pub(super) fn wanted(
             place,
             excluded: details.excluded(item),
             only_if_lost,
+            only_missing: request.options.only_missing,
+            newest: newest_snapshot(catalog, item),
             ..Wanted::default()
         })
     };
@@ -62,6 +64,11 @@ pub(super) fn wanted(
     let mut all: Vec<Wanted> = items.filter_map(of_item).collect();
     all.order_by(|one, other| one.item.name.cmp(&other.item.name));
     all
+}
+
+fn newest_snapshot(catalog: &Catalog, item: &Item) -> String {
+    let mut all = catalog.backups.iter().flat_map(crate::manifest::Manifest::saved);
+    all.find(|it| it.is_same(item)).map(|it| it.snapshot.clone()).unwrap_or_default()
 }
 
 /// Returns whether an item is a saved file in the directory of a project, which no other job uses.

@@ -42,7 +42,16 @@ pub(super) struct Load {
     pub job: JobKey,
     /// The groups of the databases.
     groups: BTreeSet<String>,
-    dumps: Vec<(Arc<Node>, Item)>,
+    dumps: Vec<Loaded>,
+}
+
+#[derive(Debug)]
+struct Loaded {
+    node: Arc<Node>,
+    dump: Item,
+    command: String,
+    /// The host path of the emptied volume.
+    volume: String,
 }
 
 /// Selects the newest dumps of the requested job. Also returns them with the volumes to empty.
@@ -60,8 +69,7 @@ pub(super) async fn plan<'a>(
         job.ok_or_else(|| refuse("the job does not exist; hint: restore it without -dump first"))?;
     let mut load = Load { job: job.key(), groups: BTreeSet::new(), dumps: Vec::new() };
     let (mut request, mut first, mut located) = (request.clone(), None, Vec::new());
-    let tasks: Vec<_> =
-        job.task_groups.iter().flat_map(|it| std::iter::repeat(it).zip(&it.tasks)).collect();
+    let tasks: Vec<_> = stead_model::image_pin::tasks(&job).collect();
     for (group, task) in tasks {
         let Some((dump, Dump { command, .. })) =
             dumps::declared(&job, group, task, 0).zip(Dump::of(task))
@@ -72,15 +80,7 @@ pub(super) async fn plan<'a>(
         if Loader::of(&command).is_none() && !command.starts_with("${") {
             return Err(refuse(loader::UNKNOWN));
         }
-        if group.count != 1
-            || group.tasks.iter().filter(|it| it.lifecycle.is_none() && !it.is_built_in()).count()
-                > 1
-        {
-            return Err(refuse(&format!(
-                "task {} must be the only one of its group, with a count of 1",
-                task.name
-            )));
-        }
+        check_alone(group, task).map_err(|it| refuse(&it))?;
         request.subject =
             RestoreRequest { volume: dump.name, job: String::new(), ..request.subject };
         let selected = contents::select(catalog, &request)?;
@@ -94,7 +94,16 @@ pub(super) async fn plan<'a>(
         for dump in found {
             let (wanted, node) =
                 (emptied(cx, store, &dump.node, &job, group, task).await?, Arc::clone(&dump.node));
-            load.dumps.push((Arc::clone(&node), dump.wanted.item.clone()));
+            let (item, volume) = (dump.wanted.item.clone(), wanted.item.host_path.clone());
+            if Loader::of(&command).is_none() && item.reason == loader::NOT_LOADABLE {
+                return Err(refuse(loader::UNKNOWN));
+            }
+            load.dumps.push(Loaded {
+                node: Arc::clone(&node),
+                dump: item,
+                command: command.clone(),
+                volume,
+            });
             located.extend([dump, Located { wanted, users: Users::default(), node }]);
         }
         load.groups.insert(group.name.clone());
@@ -108,6 +117,17 @@ pub(super) async fn plan<'a>(
         }
     }
     Ok((first.ok_or_else(|| refuse("no task of the job has `stead_backup_dump`"))?, load, located))
+}
+
+fn check_alone(group: &TaskGroup, task: &Task) -> Result<(), String> {
+    let main = group.tasks.iter().filter(|it| it.lifecycle.is_none() && !it.is_built_in());
+    if group.count != 1 || main.count() > 1 {
+        return Err(format!(
+            "task {} must be the only one of its group, with a count of 1",
+            task.name
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the volume with the task's database, as an item without data.
@@ -151,6 +171,24 @@ async fn emptied(
 }
 
 impl Load {
+    /// Checks the downloaded dumps, while the job still runs.
+    pub(super) async fn check(
+        &self,
+        cx: &Backups,
+        store: &Store,
+        operation: &Operation,
+    ) -> NodeApiResult<()> {
+        for Loaded { node, dump, command, volume } in &self.dumps {
+            let step = node::DumpStep::Check {
+                dump: dump.clone(),
+                command: command.clone(),
+                volume: volume.into(),
+            };
+            on_node(store, node, node::dump_step(cx, node, &operation.id, step)).await?;
+        }
+        Ok(())
+    }
+
     /// Loads the dumps into the emptied volumes. The job is held before and after.
     pub(super) async fn run(
         &self,
@@ -168,7 +206,7 @@ impl Load {
         holds::hold(store, &self.job, Held::Groups(others), Until::Resumed).await?;
         let databases = Groups { job: self.job.clone(), names: self.groups.clone() };
         databases.await_healthy(cx, store, state.index(), None).await?;
-        for (node, dump) in &self.dumps {
+        for Loaded { node, dump, .. } in &self.dumps {
             operation.phase(format!("loading {}", dump.name));
             on_node(store, node, node::load_dump(cx, node, &operation.id, dump)).await?;
         }

@@ -16,6 +16,7 @@ use crate::feature::Backups;
 use crate::feature::leader::records::Settings;
 use crate::feature::leader::repository;
 use crate::feature::node::{Piece, Wanted};
+use crate::local::databases;
 use crate::manifest::Item;
 use crate::request::Request;
 use crate::selection::{self, Selection};
@@ -118,6 +119,11 @@ pub(super) async fn narrow(
     let (mut piece, mut size) = (Piece { is_file: item.is_file, ..Piece::default() }, 0);
     for name in &offset {
         let listed = entries(session, item, &piece.path).await?;
+        let family = databases::family(name);
+        let has = |name: &std::ffi::OsString| {
+            listed.iter().any(|it| *name == *it.name && it.kind != "dir")
+        };
+        piece.has_log = has(&family[0]) && family[1..].iter().any(has);
         let entry = listed.into_iter().find(|it| name == it.name.as_str() && !piece.is_file);
         let Some(entry) = entry else { return not_found(item, &offset) };
         piece.path.push(name);

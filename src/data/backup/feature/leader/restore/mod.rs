@@ -146,3 +146,20 @@ async fn settle(store: &Store, mut run: Run<'_>) -> NodeApiResult<String> {
     progress.update(|view| view.error = damage);
     Ok(summary)
 }
+
+/// Returns the ID of the backup from which a restore takes the job's data as of `time`.
+#[doc(hidden)]
+pub async fn backup_at(
+    cx: &Backups,
+    job: &stead_model::JobKey,
+    time: i64,
+) -> NodeApiResult<String> {
+    let settings = records::Settings::require(&cx.store()?)?;
+    let catalog = super::repository::read_catalog(cx, &settings).await?;
+    let (namespace, job) = (job.namespace.to_string(), job.id.to_string());
+    let subject = stead_view::RestoreRequest { job, namespace, time, ..Default::default() };
+    Ok(contents::select(&catalog, &crate::request::Request { subject, ..Default::default() })?
+        .backup
+        .id
+        .clone())
+}

@@ -59,6 +59,8 @@ pub(super) struct Part {
     pub links: Vec<Link>,
     /// The items for which the plan announces the deletion of trash entries.
     pub evicting: Vec<String>,
+    /// For each of the sources.
+    pub counts: Vec<Option<stead_plan::counts::Counts>>,
 }
 
 impl Part {
@@ -131,7 +133,8 @@ impl Plan {
                     operation.update(|view| view.size_bytes += item.size_bytes);
                     let suffix = (is_copied(&item, self.beside) && self.load.is_none())
                         .then(|| format!(" as {place}"));
-                    results.push(item.label() + &suffix.unwrap_or_default());
+                    let prefix = if wanted.only_missing { "the missing files of " } else { "" };
+                    results.push(format!("{prefix}{}{}", item.label(), suffix.unwrap_or_default()));
                 }
             }
             let is_known = sources.iter().any(|it| catalog::has_lost_files(&it.0.item));
@@ -147,6 +150,9 @@ impl Plan {
         if let Some(damage) = damage.as_ref().filter(|_| results.is_empty() || self.load.is_some())
         {
             return Err(fail(ErrorKind::Internal, damage));
+        }
+        if let Some(load) = &self.load {
+            Box::pin(load.check(cx, store, operation)).await?;
         }
         results.extend(self.definition.iter().map(|it| format!("the definition of {}", it.job.id)));
         let summary = format!("Restored from backup {}: {}", self.backup_id, results.join(", "));

@@ -28,6 +28,7 @@ use crate::manifest::{Item, Kind, Manifest};
 use crate::request::Request;
 use crate::selection::{self, Selection};
 use crate::{copies, pins, placement};
+use stead_plan::counts::CountedPlan;
 
 /// Stands for the ID of the operation in the name of a new volume.
 pub(crate) const UNKNOWN_ID: &str = "<ID>";
@@ -44,7 +45,13 @@ pub(crate) async fn plan(
     cx: &Backups,
     store: &Store,
     request: &Request,
-) -> NodeApiResult<(RestorePlan, Plan)> {
+) -> NodeApiResult<(CountedPlan, Plan)> {
+    if request.options.only_missing && (request.subject.beside || request.options.load_dump) {
+        return Err(fail(
+            ErrorKind::Invalid,
+            "missing files can be restored only in place, and not from a dump",
+        ));
+    }
     let settings = Settings::of_target(store, &request.options.target)?;
     let catalog = repository::read_for_restore(cx, store, &settings).await?;
     let mut plan = Plan::new(settings.repository(), request.subject.beside);
@@ -72,8 +79,21 @@ pub(crate) async fn plan(
         }
     }
     plan.parts.retain(|part| !part.items.is_empty());
+    if request.options.only_missing && plan.parts.is_empty() {
+        warnings.insert(
+            0,
+            format!(
+                "{} has no missing file to bring back",
+                copies::name(&backup.id, backup.started)
+            ),
+        );
+        return Err(Error::conflict(warnings.join("; "))
+            .hint("select a backup from before the deletion")
+            .into());
+    }
     check_users(&store.0.state(), &plan)?;
-    Ok((describe(cx, store, &catalog, &plan, selected).await?, plan))
+    let files = plan.parts.iter().flat_map(|it| it.counts.clone()).collect();
+    Ok((CountedPlan { plan: describe(cx, store, &catalog, &plan, selected).await?, files }, plan))
 }
 
 /// Selects the backup and locates its items. Adds the requested job to `plan`.
@@ -174,7 +194,8 @@ async fn read(
     request: &Request,
 ) -> NodeApiResult<Source> {
     let path = request.path().map_err(|text| fail(ErrorKind::Invalid, text))?;
-    let job = selected.job.as_ref().filter(|_| !request.subject.beside);
+    let job =
+        selected.job.as_ref().filter(|_| !request.subject.beside && !request.options.only_missing);
     let wanted = contents::wanted(catalog, selected, request, None);
     let mut source = Source { wanted, definition: None, state: None };
     // On a single node, no data can have moved.
@@ -240,6 +261,7 @@ fn group(catalog: &Catalog, located: Vec<Located>, request: &Request) -> Vec<Par
                 sources: vec![(wanted, users)],
                 links: Vec::new(),
                 evicting: Vec::new(),
+                counts: Vec::new(),
             }),
         }
     }
@@ -272,7 +294,16 @@ async fn check_part(
     let (order, node) = (Order { dry_run: true, ..part.order(beside) }, &part.node);
     let checked = node::download(cx, node, repository, "plan", order, drop);
     let checked = on_node(store, node, checked).await?;
-    let locations = checked.locations;
+    let (locations, mut counts, mut warnings) =
+        (checked.locations, checked.counts.into_iter(), Vec::new());
+    if counts.len() == 0 && part.sources.iter().any(|it| it.0.only_missing) {
+        return Err(Error::conflict(format!(
+            "node {} cannot restore only missing files",
+            node.name
+        ))
+        .hint("upgrade it")
+        .into());
+    }
     (part.links, part.evicting) = (checked.links, checked.evicting);
     // A node without data to restore takes no part in the operation.
     if let Some(link) = part.links.first().filter(|_| locations.iter().all(String::is_empty)) {
@@ -281,9 +312,12 @@ async fn check_part(
         return Err(Error::conflict(text).hint("create it again").into());
     }
     for ((wanted, users), path) in std::mem::take(&mut part.sources).into_iter().zip(locations) {
+        let counts = counts.next().flatten();
+        warnings.extend(counts.as_ref().and_then(|it| risks::skipped(&wanted.data().name, it)));
         if path.is_empty() {
             continue;
         }
+        part.counts.push(counts);
         let mut item = wanted.item.clone();
         if !is_copied(&item, beside) {
             let is_static = !item.volume_key.is_empty() && item.namespace.is_empty();
@@ -304,7 +338,7 @@ async fn check_part(
     }
     let warning =
         |name| format!("entries of the trash give way to {name}; hint: see `stead trash list`");
-    Ok(part.evicting.iter().map(warning).collect())
+    Ok(part.evicting.iter().map(warning).chain(warnings).collect())
 }
 
 /// Fails if a job that is not redefined would keep waiting for the former node of its data.
@@ -343,8 +377,9 @@ async fn describe(
     if store.0.state().cluster_id().unwrap_or_default() != backup.cluster_id {
         warnings.push(format!("backup {} is from another cluster", backup.id));
     }
-    for Part { node, sources, .. } in &plan.parts {
-        for (wanted @ Wanted { item, .. }, _) in sources {
+    for Part { node, sources, counts, .. } in &plan.parts {
+        for ((wanted @ Wanted { item, .. }, _), counts) in sources.iter().zip(counts) {
+            let part = counts.as_ref().filter(|_| wanted.piece.is_some() || wanted.only_missing);
             for copy in backup.items.iter().filter(|it| it.name == item.name) {
                 warnings.retain(|warning| *warning != selection::only_read(copy));
             }
@@ -364,11 +399,14 @@ async fn describe(
             volumes.push(RestoredVolume {
                 name: wanted.data().name,
                 node_name: node.name.clone(),
-                size_bytes: item.size_bytes,
+                size_bytes: part.map_or(item.size_bytes, |it| it.bytes),
                 new_name: match item.kind {
                     Kind::Dump if plan.load.is_some() => "a new database".to_owned(),
                     Kind::Dump => "a new file".to_owned(),
-                    _ if plan.beside => format!("{}-restored-{UNKNOWN_ID}", item.name),
+                    _ if plan.beside => format!(
+                        "{}-restored-{UNKNOWN_ID}",
+                        item.name.rsplit('/').next().unwrap_or_default()
+                    ),
                     _ if item.snapshot.is_empty() => "an empty directory".to_owned(),
                     _ => String::new(),
                 },

@@ -61,6 +61,11 @@ pub(super) async fn stage(
             Point { operation, time, version, create_index, is_restore: true, ..Point::default() };
         let mut staged = Staged { key: key.clone(), point, names: Vec::new(), images: Vec::new() };
         staged.point.images = job.map(|it| risks::images(&state, it)).unwrap_or_default();
+        // An undo needs these images.
+        let ids: Vec<String> = staged.point.images.iter().map(|it| it.id.clone()).collect();
+        for node in source.nodes() {
+            drop(crate::feature::node::change::keep_images(cx, &node, &ids).await);
+        }
         for (name, jobs) in users.iter().filter(|it| it.1.contains(app)) {
             let others = jobs.iter().filter(|it| *it != app);
             let mut others =

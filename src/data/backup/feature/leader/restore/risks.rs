@@ -7,12 +7,15 @@ use stead_plan::compare::{Facts, risks};
 use stead_plan::point::Image;
 use stead_plan::risk::{Kind, Origin, Risk};
 use stead_state::State;
+use stead_sys::text::excerpt;
 
 use super::jobs::Users;
 use super::plan::Plan;
 use crate::catalog::Catalog;
+use crate::feature::leader::run::counted;
 use crate::local::uses;
 use crate::manifest::JobRef;
+use stead_plan::counts::Counts;
 
 pub(super) fn facts(state: &State, job: &Job) -> Facts {
     let volumes = Some(state.host_volumes(&job.namespace).map(|it| it.name).collect());
@@ -49,7 +52,36 @@ pub(super) fn of_plan(
     {
         found.extend(older_code(state, catalog, &plan.backup_id, job));
     }
+    let mut parts = plan.parts.iter().flat_map(|it| it.sources.iter().zip(&it.counts)).peekable();
+    if parts.peek().is_some_and(|it| it.0.0.only_missing) {
+        return Vec::new();
+    }
+    found.extend(
+        parts.filter_map(|(source, counts)| removal(&source.0.data().name, counts.as_ref()?)),
+    );
     found.iter().map(line).chain(shared(users, restored)).collect()
+}
+
+fn removal(name: &str, counts: &Counts) -> Option<Risk> {
+    let files = counted(usize::try_from(counts.unsaved).ok().filter(|it| *it > 0)?, "file");
+    let text = format!(
+        "this removes {files} that no backup holds from {name}, such as `{}`",
+        excerpt(&counts.example)
+    );
+    Some(Risk::new(
+        Kind::DiscardsFiles,
+        name,
+        text,
+        "to keep them, bring back only what is missing (-missing)",
+    ))
+}
+
+/// Names the parts of existing databases that do not return with the missing files.
+pub(super) fn skipped(name: &str, counts: &Counts) -> Option<String> {
+    let path = |it: &String| format!("{name}/{}", excerpt(it)).trim_end_matches('/').to_owned();
+    let all: Vec<String> = counts.skipped.iter().map(path).collect();
+    (!all.is_empty())
+        .then(|| format!("the parts of an existing database are skipped: {}", all.join(", ")))
 }
 
 /// Compares a job that keeps its definition with the images that it ran at a backup.

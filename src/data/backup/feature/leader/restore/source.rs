@@ -56,7 +56,10 @@ impl Source {
     /// Returns whether only a path within a volume is replaced.
     pub(super) fn has_pieces(&self) -> bool {
         let Self::Backup { plan, .. } = self else { return false };
-        plan.parts.iter().flat_map(|it| &it.sources).any(|it| it.0.piece.is_some())
+        plan.parts
+            .iter()
+            .flat_map(|it| &it.sources)
+            .any(|it| it.0.piece.is_some() || it.0.only_missing)
     }
 
     pub(super) fn volumes(&self) -> Vec<LeasedVolume> {
