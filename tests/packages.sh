@@ -9,7 +9,7 @@ for what in "$@"; do
     build) wanted+=(gcc libc6-dev libseccomp-dev make pkg-config) ;;
     image) wanted+=(mmdebstrap curl ca-certificates) ;;
     test) wanted+=(busybox-static containernetworking-plugins docker-registry skopeo umoci apache2-utils iproute2 iptables nftables haproxy nginx-light redis-server prometheus
-      curl git jq procps psmisc python3 python3-venv strace tar gzip zstd xz-utils zsh fish sqlite3 btrfs-progs postgresql e2fsprogs xfsprogs
+      curl git jq procps psmisc python3 python3-venv strace tar gzip zstd xz-utils zsh fish sqlite3 btrfs-progs postgresql mariadb-server-core mariadb-client e2fsprogs xfsprogs
       openssh-client openssh-server openssh-sftp-server sudo python3-aiosmtpd wireguard-go wireguard-tools tcpdump hcloud-cli python3-jsonschema attr lintian
       default-jdk-headless qemu-system-x86 binutils-x86-64-linux-gnu apt-utils gpg gpg-agent gpgv sqv wget libssl-dev libzstd-dev zlib1g-dev pngquant
       knot knot-dnsutils s6 nghttp2-client python3-docker python3-grpcio python3-websockets chromium-headless-shell python3-psycopg2 python3-redis fonts-inter fonts-jetbrains-mono) ;;

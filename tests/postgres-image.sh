@@ -11,7 +11,7 @@ root=$work/root
 home=$(find /usr/lib/postgresql -mindepth 1 -maxdepth 1 | sort -V | tail -n 1)
 umask 022
 mkdir -p "$root"/{bin,etc,tmp,var/lib/postgresql/data}
-programs=("$home"/bin/{postgres,initdb,psql,pg_dump,pg_dumpall,pg_isready} "$home"/lib/{dict_snowball,plpgsql}.so)
+programs=("$home"/bin/{postgres,initdb,psql,pg_dump,pg_dumpall,pg_restore,pg_isready} "$home"/lib/{dict_snowball,plpgsql}.so)
 ldd "${programs[@]}" | grep -o '/[^ ]* (' | cut -d' ' -f1 | sort -u | xargs cp --parents --dereference -t "$root" "${programs[@]}"
 cp --parents --recursive -t "$root" "/usr/share/postgresql/${home##*/}"
 cp /bin/busybox "$root/bin/sh"

@@ -76,3 +76,9 @@ lose_host() {
   rm -rf /etc/stead /var/lib/stead
 }
 rebuild() { stead backup restore -all -yes -key-file "$WORK/key" "$@" "$WORK/target/repository"; }
+
+# Runs the test restore, and prints its result.
+test_restore() {
+  curl -sf -X PUT "$STEAD_ADDR/v1/backup/test-restore" >&2
+  until curl -sf "$STEAD_ADDR/v1/checklist" | jq -ce '.TestRestore | select(.Finished > 0)'; do sleep 1; done
+}

@@ -132,3 +132,8 @@ fn a_restart_has_the_order_of_a_stop() {
 fn warnings_ask_for_an_action() {
     scenario("jobs/warnings");
 }
+
+#[test]
+fn a_proxy_omits_an_instance_that_has_never_been_healthy() {
+    scenario("jobs/unproven");
+}

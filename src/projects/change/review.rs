@@ -57,14 +57,9 @@ struct Review<'a> {
     has_opted_out: bool,
 }
 
-/// Also sets the images of the proposal's new versions.
-pub(crate) async fn review(
-    cx: &Changes,
-    store: &Store,
-    proposal: &mut Proposal,
-) -> NodeApiResult<Reviewed> {
+fn new_journal(proposal: &Proposal) -> Journal {
     let (id, origin) = (proposal.id.clone(), proposal.origin);
-    let journal = Journal {
+    Journal {
         data: Data {
             copy: format!("{COPY_PREFIX}{id}"),
             shared_copy: format!("{COPY_PREFIX}shared-{id}"),
@@ -74,7 +69,16 @@ pub(crate) async fn review(
         no_trash: proposal.no_trash,
         grace: Nanos::from_secs(proposal.wait_seconds.min(MAX_WAIT_SECONDS).into()),
         ..Journal::default()
-    };
+    }
+}
+
+/// Also sets the images of the proposal's new versions.
+pub(crate) async fn review(
+    cx: &Changes,
+    store: &Store,
+    proposal: &mut Proposal,
+) -> NodeApiResult<Reviewed> {
+    let (journal, origin) = (new_journal(proposal), proposal.origin);
     let mut review = Review {
         cx,
         store,

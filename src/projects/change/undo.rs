@@ -8,6 +8,7 @@ use stead_model::Job;
 use stead_model::project::GIT_DATA_SUFFIX;
 use stead_plan::api::{Event, Undo};
 use stead_plan::point::{Image, Point};
+use stead_plan::version::Version;
 use stead_project::Record;
 use stead_project::draft::{self, Draft, Rejection, Session};
 use stead_sys::error::{Error, ErrorKind};
@@ -91,25 +92,24 @@ pub(crate) async fn draft(
         return found.ok_or_else(|| nothing_to_undo(number));
     }
     draft.version.images = images;
-    let nodes = data::nodes(&session.store, &draft.version.job);
-    let restarted = restarted(&draft.version.job, &today.job, &points);
-    code::select_images(
-        cx,
-        &session.store,
-        &mut draft.version,
-        &today.images,
-        &restarted,
-        nodes.first(),
-    )
-    .await?;
+    select_images(cx, session, &mut draft, &today, &points).await?;
     Ok((target, Some((draft, points))))
 }
 
-/// Returns the groups that an undo to the `old` job may start again.
-fn restarted(old: &Job, today: &Job, points: &[Point]) -> std::collections::BTreeSet<String> {
-    let all = !points.is_empty() || old.meta != today.meta || today.stop;
-    let groups = old.task_groups.iter().filter(|it| all || today.group(&it.name) != Some(it));
-    groups.map(|it| it.name.clone()).collect()
+/// Selects the earlier images, also for the groups that the undo only starts again.
+async fn select_images(
+    cx: &Changes,
+    session: &Session,
+    draft: &mut Draft,
+    today: &Version,
+    points: &[Point],
+) -> NodeApiResult<()> {
+    let (old, store) = (&draft.version.job, &session.store);
+    let all = !points.is_empty() || old.meta != today.job.meta || today.job.stop;
+    let groups = old.task_groups.iter().filter(|it| all || today.job.group(&it.name) != Some(it));
+    let (restarted, nodes) = (groups.map(|it| it.name.clone()).collect(), data::nodes(store, old));
+    code::select_images(cx, store, &mut draft.version, &today.images, &restarted, nodes.first())
+        .await
 }
 
 /// Returns the undo of a change that has done nothing but open the app, as `-public` does.

@@ -33,6 +33,7 @@ const LOCAL0: usize = 16;
 
 /// Settings of the agent process.
 #[derive(Debug, Clone, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct ProcessConfig {
     pub log_file: Option<LogFileConfig>,
     /// Number of the syslog facility, if syslog is enabled.
@@ -77,7 +78,7 @@ impl ProcessConfig {
             requires_tls13: requires_tls13(s),
             enable_debug: s.settings.flag("enable_debug").unwrap_or(options.dev),
             drain: drain(s),
-            lists_public_ports: s.get(super::ports::PUBLIC_PORTS).is_some(),
+            lists_public_ports: s.settings.get(super::ports::PUBLIC_PORTS).is_some(),
             admin_user: s.read("acl.admin_user", "a user name", lenient::text),
         }
     }

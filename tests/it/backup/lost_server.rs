@@ -179,7 +179,7 @@ fn postgresql_under_load_is_restored_from_s3_and_sftp_on_fresh_hosts() {
     let dir = lab.home();
     let mut s3 = lab.network("server1").run(move || S3Server::start(&dir).unwrap());
     let credentials = format!("AWS_ACCESS_KEY_ID={S3_KEY_ID}\nAWS_SECRET_ACCESS_KEY={S3_SECRET}\n");
-    fs::write(lab.home().join("s3.env"), credentials).unwrap();
+    fs::write(lab.home().join("s3.env"), &credentials).unwrap();
     let s3_access = format!("-credentials-file s3.env {}", s3.url());
 
     start_database(&lab);
@@ -191,6 +191,8 @@ fn postgresql_under_load_is_restored_from_s3_and_sftp_on_fresh_hosts() {
     lab.sh("server1", "stead backup key >key");
     destroy(&lab, "server1");
     drop(sftp);
+    s3.secret = "replaced-after-the-loss";
+    fs::write(lab.home().join("s3.env"), credentials.replace(S3_SECRET, s3.secret)).unwrap();
 
     // This host has only the binary. Without its variable the database cannot change the volume yet.
     let s3 = lab.network("server2").run(move || {
@@ -221,7 +223,7 @@ fn postgresql_under_load_is_restored_from_s3_and_sftp_on_fresh_hosts() {
         lab.sh(host, "cmp upload /srv/uploads/photo");
     };
     is_restored("server2", &s3_last, &s3_rows);
-    // The settings and the credentials are restored too.
+    // The settings are restored too, with the credentials of the rebuild.
     lab.sh("server2", "stead backup run");
     destroy(&lab, "server2");
 

@@ -50,3 +50,36 @@ fn updates_on_a_short_disk_spare_a_deleted_volume() {
 fn no_restore_opens_an_app_or_starts_older_code_silently() {
     scenario("backups/risks");
 }
+
+#[test]
+fn a_restore_of_a_random_tree_does_what_its_plan_counts_and_is_undone() {
+    if require_program("python3") {
+        scenario("backups/trees");
+    }
+}
+
+#[test]
+fn missing_files_return_alone_and_a_database_returns_whole() {
+    if require_program("sqlite3") {
+        scenario("backups/missing");
+    }
+}
+
+#[test]
+fn a_deleted_app_keeps_only_its_own_copy_until_it_is_released() {
+    scenario("backups/deleted");
+}
+
+#[test]
+fn each_usual_dump_of_postgres_loads() {
+    if require_program("pg_ctlcluster") {
+        scenario("backups/postgres");
+    }
+}
+
+#[test]
+fn each_usual_dump_of_mariadb_loads() {
+    if require_program("mariadbd") {
+        scenario("backups/mariadb");
+    }
+}

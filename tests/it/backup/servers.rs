@@ -43,6 +43,8 @@ pub(crate) struct S3Server {
     arguments: Vec<String>,
     pub(crate) address: SocketAddr,
     child: Option<Child>,
+    /// The secret key from the next start on.
+    pub(crate) secret: &'static str,
 }
 
 impl S3Server {
@@ -58,6 +60,7 @@ impl S3Server {
             arguments: arguments.iter().map(ToString::to_string).collect(),
             address: ([127, 0, 0, 1], 0).into(),
             child: None,
+            secret: S3_SECRET,
         };
         fs::create_dir_all(dir.join("s3/bucket")).unwrap();
         server.restart();
@@ -105,7 +108,7 @@ impl S3Server {
         // spins after each upload, and requests take seconds.
         command.args(["serve", "s3", "--config", "/dev/null", "--dir-cache-time", "1ms"]);
         command.args(["--etag-hash", "", "--addr", &self.address.to_string()]);
-        command.arg(format!("--auth-key={S3_KEY_ID},{S3_SECRET}")).args(&self.arguments);
+        command.arg(format!("--auth-key={S3_KEY_ID},{}", self.secret)).args(&self.arguments);
         command.arg(self.dir.join("s3")).stderr(File::create(&log).unwrap());
         self.child = Some(command.spawn().unwrap());
         self.address.set_port(eventually("rclone listens", || {

@@ -88,6 +88,14 @@ follow() {
   stead git add -poll 0 "$@" "git://127.0.0.1/$APP"
 }
 
+# Adds the layer of the image in $ARCHIVE to $LAYERS, and sets $config to its configuration.
+add_layer() {
+  tar -xf "$ARCHIVE" -C "$WORK" layer.tar
+  LAYERS+=,$(blob "$WORK/layer.tar" blobs layer.v1.tar)
+  # shellcheck disable=SC2034
+  config=$(tar -xOf "$ARCHIVE" --wildcards '[0-9a-f]*.json' | jq .config)
+}
+
 # Waits for an alert that names the app and matches a pattern.
 alerted() { eventually prints "$1" grep -F "$APP" "$WORK/alerts"; }
 

@@ -11,11 +11,6 @@ export STEAD_ADDR=unix://$WORK/data/api.sock
 restart_agent TERM
 serve_git
 
-add_layer() {
-  tar -xf "$ARCHIVE" -C "$WORK" layer.tar
-  LAYERS+=,$(blob "$WORK/layer.tar" blobs layer.v1.tar)
-  config=$(tar -xOf "$ARCHIVE" --wildcards '[0-9a-f]*.json' | jq .config)
-}
 bash "$HARNESS/../postgres-image.sh" "$ARCHIVE"
 add_layer
 APP=postgres publish 1 "$(jq '.Cmd = ["sh", "-ec", "[ -e $PGDATA/PG_VERSION ] || initdb --no-sync --auth trust -E UTF8

@@ -117,3 +117,25 @@ fn snapshots_and_backups_follow_the_owners_symlink() {
 fn a_rollback_copies_no_file_that_the_update_has_left_alone() {
     run("two-copies", "");
 }
+
+#[test]
+fn a_job_file_on_postgres_returns_with_every_row() {
+    if stead_testkit::require_program("pg_ctlcluster") {
+        run("job-postgres", "");
+    }
+}
+
+#[test]
+fn a_job_file_is_an_app() {
+    run("job-app", "");
+}
+
+#[test]
+fn a_hold_is_shown_and_outlasts_all_but_a_request_for_code() {
+    run("holds", "");
+}
+
+#[test]
+fn a_long_tag_list_and_an_expired_login_block_nothing() {
+    run("hosted", "");
+}

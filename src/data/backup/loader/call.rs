@@ -56,7 +56,7 @@ impl Call {
                 "exec" | "env" => {}
                 word @ ("gosu" | "su-exec") => call.prefix.extend([word, " ", rest.next()?, " "]),
                 word if word.split_once('=').is_some_and(|it| lists(LOGIN_VARIABLES, it.0)) => {
-                    call.prefix.extend([word, " "])
+                    call.prefix.extend([word, " "]);
                 }
                 word => {
                     break word
@@ -91,11 +91,11 @@ impl Call {
                     && lists(if is_mysql { MYSQL_FLAGS } else { POSTGRES_FLAGS }, option) => {}
                 ("", _) | ("-d" | "--dbname", false) => names.push(value()?),
                 ("-A" | "--all-databases", true) if is_flag => {
-                    "scope=-A;".clone_into(&mut self.setup)
+                    "scope=-A;".clone_into(&mut self.setup);
                 }
                 ("-B" | "--databases", true) if is_flag => has_several = true,
                 ("-E" | "--encoding" | "-Z" | "--compress" | "-l" | "--database", false) => {
-                    _ = value()?
+                    _ = value()?;
                 }
                 ("-F" | "--format", false) => match value()? {
                     "c" | "custom" => self.format = Format::PgArchive,
@@ -125,7 +125,7 @@ impl Call {
             [name]
                 if !name.contains(['=', '/']) && !name.contains("URL") && !name.contains("URI") =>
             {
-                name.clone_into(&mut self.database)
+                name.clone_into(&mut self.database);
             }
             _ => return None,
         }

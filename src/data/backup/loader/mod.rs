@@ -54,7 +54,7 @@ DROP DATABASE :"name";
 const EMPTY_CLUSTER: &str = "SELECT format('ALTER DATABASE %I IS_TEMPLATE false', datname), \
     format('DROP DATABASE %I', datname) FROM pg_database \
     WHERE datname NOT IN ('postgres', 'template0', 'template1') \\gexec\n";
-/// Passes on a dump. The official image of MariaDB gives each new volume a password for its health
+/// Passes on a dump. The official image `mariadb` gives each new volume a password for its health
 /// check, which a dump of all databases would replace.
 const KEEP_HEALTH_CHECK: &str = r#"if [ "$scope" = -A ]; then
 echo "/*M!100400 CREATE TEMPORARY TABLE mysql.kept SELECT * FROM mysql.global_priv WHERE User = 'healthcheck' */;"

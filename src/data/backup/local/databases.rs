@@ -7,7 +7,7 @@ use std::path::Path;
 
 use stead_sys::tree::Entry;
 
-/// SQLite and DuckDB add these to the name of a database.
+/// SQLite and `DuckDB` add these to the name of a database.
 const LOG_SUFFIXES: [&str; 4] = ["-wal", "-shm", "-journal", ".wal"];
 /// A directory with such an entry belongs to one database engine.
 const MARKERS: [&str; 13] = [

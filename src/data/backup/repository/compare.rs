@@ -185,12 +185,11 @@ impl Comparison<'_> {
                 continue;
             }
             let holder = dir.filter(|_| self.leads_to_kept(&path)).and_then(|it| open(it, &path));
-            match holder.filter(|it| it.meta.is_dir()) {
-                Some(holder) => self.directory(Some(&holder), &path, Vec::new())?,
-                None => {
-                    self.count_removal(dir, &path);
-                    self.differs(&path);
-                }
+            if let Some(holder) = holder.filter(|it| it.meta.is_dir()) {
+                self.directory(Some(&holder), &path, Vec::new())?;
+            } else {
+                self.count_removal(dir, &path);
+                self.differs(&path);
             }
         }
         Ok(())

@@ -43,7 +43,7 @@ pub(crate) fn failure(error: Error) -> Failure {
 }
 
 /// Sends a request. Returns `None` if the response has the status `absent`.
-pub(super) async fn optional<T: DeserializeOwned>(
+pub(crate) async fn optional<T: DeserializeOwned>(
     client: &Client,
     call: Call<T>,
     absent: u16,

@@ -256,13 +256,12 @@ pub(super) async fn submit<'a>(
     if choices.orphans == Orphans::Remove {
         remover.remove_exited_runs().await?;
     }
-    let project = loaded.project;
     Ok(Some(Submitted {
         launch,
         files,
         client,
         job,
-        project,
+        project: loaded.project,
         plan,
         before,
         missing_volumes,

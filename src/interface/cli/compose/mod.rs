@@ -3,7 +3,7 @@
 //! `stead_compose` loads and converts the files, and plans and applies an `up`. The web UI shares
 //! that code. This module adds the flags, the files of this host and the progress output.
 
-mod api;
+pub(crate) mod api;
 mod build;
 mod config;
 mod control;

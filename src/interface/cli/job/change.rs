@@ -5,9 +5,9 @@ use stead_api_client::v1;
 use stead_model::job_meta::PULLED_META;
 use stead_plan::api::{Request, Started};
 
+use crate::compose::api::optional;
 use crate::exit::Failure;
 use crate::project::{Record, report_problems};
-use crate::request::optional;
 use crate::{change, output};
 
 /// Marks the held tasks of `job` whose tag was pulled since.
@@ -23,8 +23,7 @@ pub(super) async fn release_pulled(record: Record<'_>, job: &mut Value) {
 pub(super) async fn run(
     record: Record<'_>,
     mut registration: Value,
-    yes: bool,
-    detach: bool,
+    args: &super::run::Args,
 ) -> Result<Option<u8>, Failure> {
     let Record { client, job } = record;
     let Some(stored) =
@@ -42,16 +41,18 @@ pub(super) async fn run(
     if plan.new_code.is_empty() && plan.preview.errors.is_empty() {
         return Ok(None);
     }
-    plan.preview.warnings.retain(|it| plan.risks.iter().all(|risk| !it.contains(&risk.message)));
+    plan.preview
+        .warnings
+        .retain(|it| plan.risks.iter().all(|risk| !it.message.contains(&risk.message)));
     report_problems(&plan.preview)?;
     for store in &plan.stores {
         output::note(format!("{}: {}", store.name, store.describe()));
     }
-    request.consent = change::consent(&plan.risks, yes)?;
+    request.consent = change::consent(&plan.risks, args.yes)?;
     let Started { progress, .. } =
         record.propose(&request, &plan.risks).await?.ok_or_else(too_old)?;
     output::line("Job registration successful");
-    if !detach {
+    if !args.detach {
         output::line("==> Waiting until the new version is healthy");
         output::line(format!("Result: {}", record.verdict(&progress).await?));
         super::run::print_notices(client, job).await;

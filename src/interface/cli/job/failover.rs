@@ -295,7 +295,7 @@ async fn from_backup(
             "Node {from} was purged; it registers again with its data if it returns"
         ));
     })?;
-    for warning in started.warnings.iter().filter(|it| !backup.warnings.contains(it)) {
+    for warning in started.plan.warnings.iter().filter(|it| !backup.warnings.contains(it)) {
         output::note(format!("warning: {warning}"));
     }
     restore::finish(client, started, args.detach, &args.format).await

@@ -28,7 +28,7 @@ pub(crate) struct Args {
     source: SourceArgs,
     /// Print the evaluation ID and exit without monitoring it
     #[arg(long)]
-    detach: bool,
+    pub(super) detach: bool,
     /// Submit only if the job's modify index equals this value; 0 requires that the job does not
     /// exist
     #[arg(long, value_name = "INDEX")]
@@ -51,7 +51,7 @@ pub(crate) struct Args {
     rollback: bool,
     /// Confirm the risks that -rollback finds
     #[arg(long, requires = "rollback")]
-    yes: bool,
+    pub(super) yes: bool,
     /// Also open or print the page in the web UI
     #[arg(long)]
     ui: bool,
@@ -80,8 +80,7 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         request["EvalPriority"] = priority.into();
     }
     if args.rollback
-        && let Some(code) =
-            Box::pin(change::run(record, request.clone(), args.yes, args.detach)).await?
+        && let Some(code) = Box::pin(change::run(record, request.clone(), &args)).await?
     {
         return Ok(code);
     }

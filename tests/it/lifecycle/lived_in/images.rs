@@ -86,7 +86,7 @@ impl Images {
         self.publish(&format!("apps/{}:{tag}", app.name), layer, &config);
     }
 
-    fn publish(&self, reference: &str, layer: &str, config: &Value) {
+    pub(super) fn publish(&self, reference: &str, layer: &str, config: &Value) {
         let mut layers = vec![&self.descriptors["base"], &self.descriptors[layer]];
         layers.dedup();
         publish(&self.registry, reference, &layers, config);

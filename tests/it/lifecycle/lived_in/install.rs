@@ -95,8 +95,7 @@ fn install(server: &Server, app: &App) {
     server.expected(name).version = "1".into();
 }
 
-/// Gives the app a row under Docker. Returns the script that imports it and stops Docker.
-fn start_in_docker(server: &Server, app: &App) -> String {
+pub(super) fn start_docker(server: &Server) {
     let (hosts, host) = (&server.hosts, server.hosts.home());
     let compose = conda_program("docker-compose").unwrap();
     fs::copy(compose, hosts.on_disk(host, "/usr/local/bin/docker-compose")).unwrap();
@@ -108,6 +107,12 @@ fn start_in_docker(server: &Server, app: &App) -> String {
     );
     hosts.must(host, &daemon);
     succeed_eventually(server, "docker-compose ls || { tail /run/docker.log; false; }");
+}
+
+/// Gives the app a row under Docker. Returns the script that imports it and stops Docker.
+fn start_in_docker(server: &Server, app: &App) -> String {
+    start_docker(server);
+    let (hosts, host) = (&server.hosts, server.hosts.home());
     hosts.must(host, &format!("cd {}; docker-compose up -d", source::directory(server, app)));
     within(START_TIMEOUT, || server.write(app)).unwrap();
     format!("stead import docker -yes {}; kill $(cat /run/docker.pid)", app.name)

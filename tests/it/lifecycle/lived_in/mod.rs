@@ -18,6 +18,7 @@ mod hosts;
 mod images;
 mod install;
 mod machines;
+mod new_code;
 mod operations;
 mod repository;
 mod restores;

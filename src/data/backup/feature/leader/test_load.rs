@@ -8,9 +8,9 @@ use serde_json::{Map, Value, json};
 use stead_feature::Store;
 use stead_http::node_api::NodeApiResult;
 use stead_model::bind_mount::items;
+use stead_model::policy::RestartPolicy;
 use stead_model::{
-    ClientStatus, Constraint, Job, JobKey, JobType, RestartPolicy, Task, TaskGroup, image_pin,
-    job_meta, project,
+    ClientStatus, Constraint, Job, JobKey, JobType, Task, TaskGroup, image_pin, job_meta, project,
 };
 use stead_operation::feature::jobs::topics;
 use stead_server::{DeregisterJob, RegisterJob};
@@ -125,7 +125,7 @@ fn temporary(store: &Store, dump: &Item) -> Option<(Job, String)> {
         count: 1,
         restart_policy: own.restart_policy.clone(),
         tasks: vec![own],
-        ephemeral_disk: stead_model::EphemeralDisk {
+        ephemeral_disk: stead_model::group::EphemeralDisk {
             sticky: false,
             migrate: false,
             ..group.ephemeral_disk.clone()

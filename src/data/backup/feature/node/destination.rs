@@ -26,6 +26,7 @@ pub(super) const DUMPS_DIR: &str = "restored-dumps";
 /// An item that the leader wants restored.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "released nodes read these fields")]
 pub(crate) struct Wanted {
     /// As in the manifest. Without a snapshot, it is restored as an empty directory.
     pub item: Item,

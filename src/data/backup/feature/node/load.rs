@@ -163,7 +163,7 @@ fn cause(output: &[u8]) -> String {
     let is_about_name = line.ends_with("already exists") || line.ends_with("does not exist");
     let shown =
         if is_about_name { line } else { line.split(['"', '\'']).next().unwrap_or_default() };
-    format!(": {:.200}", stead_sys::text::escape_controls(shown.trim_end()))
+    format!(": {:.200}", stead_sys::text::escape_controls(shown.trim_end(), &[]))
 }
 
 /// Loads the dump that the operation `id` has downloaded, and deletes its file.

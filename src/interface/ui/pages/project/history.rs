@@ -139,9 +139,13 @@ pub(super) async fn undo(cx: &Context) -> Result<Outcome> {
     }
     let (name, mut details) = (view.summary.name.as_str(), Markup::default());
     let shown = match proposal.plan(cx).await {
-        Ok(Plan { target: Some(Event { version: None, backup, .. }), .. }) => {
+        Ok(Plan { target: Some(Event { version: None, backup, cause, .. }), .. }) => {
             let page = restore_url(["job", name, &view.summary.namespace, ""]);
-            return Ok(Outcome::go(link::with_query(&page, &[("backup", &backup)])));
+            let is_older = if cause == "backup" { "" } else { "true" };
+            return Ok(Outcome::go(link::with_query(
+                &page,
+                &[("backup", &backup), ("older", is_older)],
+            )));
         }
         Ok(plan) => {
             let mut title = format!("Undo {name}");

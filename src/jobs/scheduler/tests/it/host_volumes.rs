@@ -282,9 +282,12 @@ proptest! {
 
 #[test]
 fn only_a_changed_volume_of_an_image_ties_its_job() {
-    for (first, second, expected) in
-        [("unchanged", "/www", 1), ("empty", "unchanged", 0), ("unchanged", "unchanged", 2)]
-    {
+    for (first, second, expected) in [
+        ("unchanged", "/www", 1),
+        ("", "empty", 0),
+        ("empty", "empty", 2),
+        ("unchanged", "unchanged", 2),
+    ] {
         let (mut harness, mut group) = (cluster(), group("g", 1, 100, 100));
         group.tasks[0].driver = "docker".into();
         let name =
