@@ -61,7 +61,11 @@ impl Pin {
     pub fn released(&self) -> &str {
         let tagged = self.image.split('@').next().unwrap_or_default();
         let names = ImageName::parse(&self.written).zip(ImageName::parse(tagged));
-        if names.is_some_and(|(old, new)| old.tag != new.tag) { tagged } else { &self.written }
+        if names.is_some_and(|(old, new)| version::is_newer(new.tag, old.tag)) {
+            tagged
+        } else {
+            &self.written
+        }
     }
 }
 

@@ -75,9 +75,8 @@ pub fn is_unchanged(volume: &HostVolume, node: &Node) -> bool {
 /// Returns the hint for data that hides the files of an image.
 pub fn hiding_hint() -> String {
     format!(
-        "hint: to start each allocation with the image's files, as Nomad does, set the meta \
-         `{META}` to `discard`; to keep the data, set it to `keep`; to start over once, purge the \
-         job and delete the volume"
+        "hint: if that is data, set the meta `{META}` to `keep`; to drop it and start each allocation with \
+         the image's files, as Nomad does, set it to `discard`"
     )
 }
 

@@ -117,7 +117,7 @@ impl Dump {
     /// Returns the task's dump command, if it has a valid one.
     pub fn of(task: &Task) -> Option<Self> {
         let command = parse_command(job_meta::dump(task).text?).ok()?;
-        let command = crate::loader::of_kind(&command).unwrap_or(command);
+
         let timeout = job_meta::dump_timeout(task).text.and_then(|text| parse_timeout(text).ok());
         Some(Self { command, timeout: timeout.unwrap_or(DEFAULT_DUMP_TIMEOUT) })
     }

@@ -196,7 +196,12 @@ pub(crate) async fn backup_at(cx: &Changes, session: &Session, time: i64) -> Opt
     let selected =
         Box::pin(stead_backup::feature::backup_at(&cx.backups, &session.key, time.max(1)));
     let id = tokio::time::timeout(BACKUPS_TIMEOUT, selected).await.ok()?.ok()?;
-    let found = backups(session).await.into_iter().find(|it| it.backup == id)?;
+    let all = backups(session).await;
+    let mut found = all.iter().find(|it| it.backup == id)?.clone();
+    if let Some(newer) = all.iter().find(|it| found.time < it.time && it.time <= time) {
+        found.cause =
+            format!("Backup {} lacks some of the data, so an older one is used", newer.backup);
+    }
     Some(Event { data_time: Some(found.time), has_failed: false, ..found })
 }
 

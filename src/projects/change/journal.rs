@@ -60,6 +60,8 @@ pub struct Scope {
     pub working: BTreeSet<String>,
     /// Those of the new version that clients can reach. A rollback removes those that have started.
     pub entrances: BTreeSet<String>,
+    /// See [`stead_plan::own_databases`].
+    pub own_databases: BTreeSet<(String, String)>,
     /// The nodes that run them.
     pub nodes: BTreeSet<NodeId>,
     /// The job's part of [`Data::own`].

@@ -2,8 +2,10 @@
 //! undo returns them.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use futures::future::join_all;
+use serde_json::{Value, json};
 use stead_backup::local::contents::Database;
 use stead_feature::Store;
 use stead_model::{Job, TaskGroup, project};
@@ -43,6 +45,25 @@ pub(crate) async fn databases(
     }
     searches.truncate(MAX_APPS);
     join_all(searches).await.concat()
+}
+
+/// Whether another job, or a variable that is not the job's own, has `name` as a word.
+pub(crate) fn mention(store: &Store, job: &Job, name: &str) -> bool {
+    let has = |value: Value| {
+        value.to_string().split(|it: char| !it.is_alphanumeric() && it != '-').any(|it| it == name)
+    };
+    let (state, own) = (store.0.state(), format!("nomad/jobs/{}", job.id));
+    let mut others = state.jobs().filter(|it| it.key() != job.key() && it.parent_id.is_empty());
+    let mut paths =
+        state.variables_by_prefix(&job.namespace, "").map(|it| it.metadata.key.path.to_string());
+    others.any(|it| has(json!(it.task_groups)))
+        || paths.any(|path| {
+            !Path::new(&path).starts_with(&own)
+                && !store
+                    .0
+                    .variable(&job.namespace, &path)
+                    .is_ok_and(|it| it.is_none_or(|it| !has(json!(it.items))))
+        })
 }
 
 async fn served(

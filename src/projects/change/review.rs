@@ -373,20 +373,31 @@ impl Review<'_> {
     }
 
     /// Notes whether clients can reach the `old` version after the snapshot. A scheduled update of an app
-    /// with a database stops it instead, if the ingress can hold all requests meanwhile.
+    /// with a database stops it instead, if the ingress can hold all requests meanwhile. `job run -rollback`
+    /// stops it in any case, as Nomad does.
     fn add_clients(&mut self, old: &Job, new: &Job, scope: &mut Scope, volumes: &[Volume]) {
         let state = self.store.0.state();
         let of = |job: &Job| clients::entrances(job, state.jobs().map(AsRef::as_ref));
         let mut serving = of(old);
+        let own = |job: &Job| {
+            stead_plan::own_databases::find(job, &|name| neighbours::mention(self.store, job, name))
+        };
+        scope.own_databases = &own(old) & &own(new);
+        serving.retain(|name, _| {
+            let mut tasks = old.group(name).into_iter().flat_map(|it| &it.tasks);
+            tasks.any(|it| {
+                !it.is_built_in() && !scope.own_databases.contains(&(name.clone(), it.name.clone()))
+            })
+        });
         serving.retain(|name, _| !old.stop && !scope.stopped.contains(name));
         let has_database = volumes
             .iter()
             .any(|it| it.database().is_some() && scope.paths.contains(&it.store.item.host_path));
-        if self.is_scheduled
-            && has_database
-            && serving
-                .iter()
-                .all(|(name, it)| *it == Entrance::Ingress && scope.renewed.contains(name))
+        let may_stop = |it: Entrance| {
+            self.origin == Origin::JobFile || (self.is_scheduled && it == Entrance::Ingress)
+        };
+        if has_database
+            && serving.iter().all(|(name, it)| may_stop(*it) && scope.renewed.contains(name))
         {
             scope.stopped.extend(std::mem::take(&mut serving).into_keys());
         }

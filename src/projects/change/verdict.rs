@@ -138,8 +138,10 @@ pub(crate) fn has_served(state: &State, journal: &Journal) -> bool {
         let mut runs = state.children(&key).filter(|it| !project::is_one_off(it));
         let is_recent =
             |it: &Job| it.status != JobStatus::Dead || Some(it.modify_index) > journal.begun_at;
-        new.any(|it| scope.entrances.contains(&it.task_group) && clients::may_have_served(it))
-            || (!scope.paths.is_empty() && runs.any(|it| is_recent(it)))
+        new.any(|it| {
+            scope.entrances.contains(&it.task_group)
+                && clients::may_have_served(it, &scope.own_databases)
+        }) || (!scope.paths.is_empty() && runs.any(|it| is_recent(it)))
     })
 }
 

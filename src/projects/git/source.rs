@@ -224,6 +224,13 @@ pub(crate) fn job(
     let file = stead_jobspec::Source { name, bytes: bytes.unwrap_or_default() };
     let host = JobFiles { checkout, directory: path.parent().unwrap_or(path) };
     let job = stead_jobspec::parse(&file, &inputs(checkout, path, values)?, &host);
-    let job = job.map_err(|error| stead_jobspec::format_error(&error))?;
+    let job = job.map_err(|mut error| {
+        // The source line of a value is the value, which may be a secret.
+        let places = error.diagnostics.iter_mut().filter_map(|it| it.place.as_mut());
+        places
+            .filter(|it| it.to_string().starts_with("<value for "))
+            .for_each(|it| it.line.clear());
+        stead_jobspec::format_error(&error)
+    })?;
     Ok((job, String::from_utf8_lossy(&file.bytes).into_owned()))
 }

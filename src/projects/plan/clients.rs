@@ -84,14 +84,15 @@ pub fn entrances<'a>(job: &Job, all: impl Iterator<Item = &'a Job>) -> BTreeMap<
     groups.filter_map(|it| Some((it.name.clone(), entrance(job, it, &shared)?))).collect()
 }
 
-/// Whether a task of an allocation has started, and has not failed itself.
-pub fn may_have_served(alloc: &Allocation) -> bool {
+/// Whether a task of an allocation has started, and has not failed itself. Ignores the `own_databases`.
+pub fn may_have_served(alloc: &Allocation, own_databases: &BTreeSet<(String, String)>) -> bool {
     let Some(group) = alloc.group().filter(|_| alloc.client_status != ClientStatus::Lost) else {
         return true;
     };
     let is_server = |task: &&Task| {
         task.lifecycle.as_ref().is_none_or(|it| it.sidecar)
             && project::completion(group, task) != Some(Completion::Required)
+            && !own_databases.contains(&(group.name.clone(), task.name.clone()))
     };
     let servers: Vec<&Task> = group.tasks.iter().filter(is_server).collect();
     // The checks of a slow start pass only after the deployment has given up.

@@ -17,6 +17,7 @@ pub mod compare;
 pub mod counts;
 pub mod data;
 pub mod hold;
+pub mod own_databases;
 pub mod point;
 mod ports;
 mod rights;

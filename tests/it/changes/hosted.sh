@@ -9,7 +9,7 @@ mount --bind hosts /etc/hosts
 python3 "$HARNESS/../it/changes/hosted.py" 2>requests &
 eventually curl -s http://ghcr.io/v2/
 
-stead app install -dry-run -domain photos.internal immich 2>&1 | tee said
+stead app install -dry-run -login off -domain photos.internal immich 2>&1 | tee said
 grep -q 'immich-server:v[0-9].999.0' said
 exits 1 '^0$' grep -c 'failed to select' said
 (($(grep -c immich-server/tags/list requests) < 50))

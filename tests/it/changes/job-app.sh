@@ -23,13 +23,13 @@ job "demo" {
 END
 words() { stead app exec demo web sh -c "echo \$WORDS"; }
 stead job run -var word=tiger-lily demo.nomad.hcl
-exits 0 'demo .*job file' stead app list
+exits 0 'demo .*job file' stead app status
 exits 0 'demo:1.0.0' stead app status demo
 exits 0 started stead app logs demo
 is "$(words)" 'tiger-lily none none'
 stead app restart demo
 stead app stop demo
-exits 0 'demo .*[sS]topped' stead app list
+exits 0 'demo .*[sS]topped' stead app status
 stead app start demo
 eventually prints '^3$' grep -c . "$WORK/files/starts"
 exits 1 'comes from a job file' stead app env demo A=b

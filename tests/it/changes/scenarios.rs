@@ -121,7 +121,8 @@ fn a_rollback_copies_no_file_that_the_update_has_left_alone() {
 #[test]
 fn a_job_file_on_postgres_returns_with_every_row() {
     if stead_testkit::require_program("pg_ctlcluster") {
-        run("job-postgres", "");
+        run("job-postgres", "together");
+        run("job-postgres", "apart");
     }
 }
 

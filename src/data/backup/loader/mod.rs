@@ -29,14 +29,16 @@ const LOCAL_ONLY: &str = "case ${PGHOSTADDR:-${PGHOST:-${PGSERVICE:-${MYSQL_HOST
 /// Prints the first of the named variables that is set, or the file that its `_FILE` form names.
 const READ_SETTING: &str = r#"setting() { for name; do eval "value=\$$name file=\$$name"_FILE
 if [ -n "$value" ]; then printf %s "$value"; return; elif [ -n "$file" ]; then cat "$file"; return; fi; done; };"#;
-const POSTGRES_LOGIN: &str = r#"user=$(setting POSTGRES_USER PGUSER)
+const POSTGRES_LOGIN: &str = r#"case $PGHOST in /*) ;; *) unset PGHOST;; esac; user=$(setting POSTGRES_USER PGUSER)
 export PGUSER="${user:-postgres}" PGPASSWORD="$(setting POSTGRES_PASSWORD PGPASSWORD)";"#;
 /// With a random root password, only the app's own user and database are available.
-const MARIADB_LOGIN: &str = r#"user=root scope=-A
+const MARIADB_LOGIN: &str = r#"unset MYSQL_HOST; user=root scope=-A
 export MYSQL_PWD="$(setting MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD)"
 client=$(command -v mariadb || echo mysql)
-if ! $client -uroot -e '' 2>/dev/null </dev/null; then
-user=$(setting MARIADB_USER MYSQL_USER) scope="--no-tablespaces -B $(setting MARIADB_DATABASE MYSQL_DATABASE)"
+opens() { $client -uroot -e '' 2>/dev/null </dev/null; }
+    if opens; then :; elif (MYSQL_PWD=; opens); then MYSQL_PWD=
+    elif [ -z "$MYSQL_PWD" ] || [ -n "$MARIADB_RANDOM_ROOT_PASSWORD$MYSQL_RANDOM_ROOT_PASSWORD" ]; then
+    user=$(setting MARIADB_USER MYSQL_USER) scope="--no-tablespaces -B $(setting MARIADB_DATABASE MYSQL_DATABASE)"
 MYSQL_PWD=$(setting MARIADB_PASSWORD MYSQL_PASSWORD); fi;"#;
 
 /// Creates the database again if an init script has filled it.
@@ -50,6 +52,9 @@ FROM pg_database WHERE datname = current_database() \gset
 DROP DATABASE :"name";
 :statement;
 \endif"#;
+/// Creates a database that the app or the owner had created.
+const CREATE_DATABASE: &str = "SELECT format('CREATE DATABASE %I', :'name') \
+    WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = :'name') \\gexec";
 /// Drops the databases that an image has created.
 const EMPTY_CLUSTER: &str = "SELECT format('ALTER DATABASE %I IS_TEMPLATE false', datname), \
     format('DROP DATABASE %I', datname) FROM pg_database \
@@ -86,6 +91,8 @@ pub(crate) enum Format {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Loader {
     pub format: Format,
+    /// A shell command that fails if the client would connect to another server.
+    pub guard: String,
     /// A shell command that succeeds once the server accepts the login.
     pub probe: String,
     /// A shell command that reads the dump, and fails at the first error.
@@ -94,7 +101,7 @@ pub(crate) struct Loader {
 
 impl Loader {
     pub(crate) fn of(dump_command: &str) -> Option<Self> {
-        let is_kind = |name| of_kind(name).is_some_and(|it| it == dump_command);
+        let is_kind = |name| of_kind(name) == of_kind(dump_command);
         let call = if is_kind("postgres") {
             Call::new(Format::PgDumpall, format!("{READ_SETTING} {POSTGRES_LOGIN}"))
         } else if is_kind("mariadb") {
@@ -104,22 +111,36 @@ impl Loader {
             Call::parse(dump_command)?
         };
         let Call { format, setup, prefix, client, login, database } = call;
+        let server = match format {
+            Format::Mysql => format!("{prefix}{client}{login}"),
+            _ => format!("{prefix}{PSQL}{login} -d postgres"),
+        };
+        let created = match format {
+            _ if database.is_empty() => String::new(),
+            Format::Mysql => {
+                format!("printf 'CREATE DATABASE IF NOT EXISTS `%s`' {database} | {server} &&")
+            }
+            _ => format!(
+                "printf '%s\\n' {} | {server} -v name={database} &&",
+                quoted(CREATE_DATABASE)
+            ),
+        };
         let client = match format {
-            Format::PgDumpall => format!("{prefix}{PSQL}{login} -d postgres"),
+            Format::PgDumpall => server.clone(),
             Format::PgDump | Format::PgArchive => format!("{prefix}{PSQL}{login} {database}"),
             Format::Mysql => format!("{prefix}{client}{login} {database}"),
         };
         let emptied = format!("printf '%s\\n' {} | {client} &&", quoted(EMPTY_DATABASE));
         let load = match format {
-            Format::PgDumpall => client.clone(),
-            Format::PgDump => format!("{emptied} {client}"),
+            Format::PgDumpall | Format::PgDump => format!("{emptied} {client}"),
             Format::PgArchive => {
                 format!("{emptied} {prefix}pg_restore --exit-on-error{login} -d \"\"{database}")
             }
             Format::Mysql => format!("{KEEP_HEALTH_CHECK} {client}"),
         };
-        let [probe, command] = [client, load].map(|it| format!("{LOCAL_ONLY} {setup} {it}"));
-        Some(Self { format, probe, command })
+        let [probe, command, guard] = [server, format!("{created} {load}"), String::new()]
+            .map(|it| format!("{setup} {LOCAL_ONLY} {it}"));
+        Some(Self { format, guard, probe, command })
     }
 
     /// Whether a dump that starts with `head` has this format.

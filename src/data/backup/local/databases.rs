@@ -48,5 +48,20 @@ pub(crate) fn has_family(path: &Path) -> bool {
     let is_read = open(&names[0])
         .is_some_and(|it| it.read().and_then(|mut it| it.read_exact(&mut header)).is_ok());
     (is_read && header == *b"SQLite format 3")
-        || (path.ends_with(&names[0]) && open(&names[1]).is_some())
+        || (path.ends_with(&names[0]) && names[1..].iter().any(|it| open(it).is_some()))
+}
+
+/// Whether the missing entry at `path` would join a database that exists in `root`. Blocks.
+pub(crate) fn would_join(root: &Path, path: &Path) -> bool {
+    let has = |dir: &Path, name: &OsStr| root.join(dir).join(name).symlink_metadata().is_ok();
+    let mut parents = path.ancestors().skip(1);
+    let names = family(path.file_name().unwrap_or_default());
+    names.iter().any(|it| root.join(path).with_file_name(it).is_file())
+        || parents.any(|dir| is_directory(|name| has(dir, name)))
+}
+
+/// Whether a file has a usual name of a SQLite database.
+pub(crate) fn has_usual_name(path: &Path) -> bool {
+    path.extension()
+        .is_some_and(|it| ["db", "db3", "sqlite", "sqlite3"].iter().any(|usual| it == *usual))
 }

@@ -73,6 +73,12 @@ impl Search<'_> {
                 self.skip(database.unwrap_or(&path));
             } else {
                 self.found.changes.add_entry(&path);
+                if node.is_file() && databases::has_usual_name(&path) {
+                    // An undo then also removes the logs that the database has written since.
+                    for name in databases::family(&name) {
+                        self.found.changes.add_entry(&path.with_file_name(name));
+                    }
+                }
                 self.count(node, path.iter().count())?;
             }
         }

@@ -208,6 +208,12 @@ async fn roll_back(
             "`stead history` lists the versions and backups to which `stead undo` can return";
         return Err(Error::conflict(text).hint(hint).into());
     };
+    if kept.run.changes.iter().any(|it| !it.from.contains('@')) {
+        let text = "the image from before the update has no known digest";
+        return Err(Error::conflict(text)
+            .hint("`stead app undo` returns to the node's copy of it")
+            .into());
+    }
     let id = stead_sys::ids::uuid();
     let journal = Journal {
         run: UpdateRun { id, started_at: now(), ..kept.run },

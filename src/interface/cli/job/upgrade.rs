@@ -65,12 +65,14 @@ pub(crate) async fn run(args: Args, connection: &Connection) -> Outcome {
         ("no_trash", no_trash),
         ("accept", if args.yes { "true" } else { "" }),
     ];
-    if !args.detach {
-        await_others(&client, &job).await;
-    }
+
     let body = json!({ "JobID": job.id });
-    let mut run: UpdateRun =
-        client.call(v1::apply_update().query(&query).body(&body), CONTEXT).await?;
+    let mut run: UpdateRun = loop {
+        let started = client.call(v1::apply_update().query(&query).body(&body), CONTEXT).await;
+        if started.is_ok() || args.detach || !await_others(&client, &job).await {
+            break started?;
+        }
+    };
     let is_quiet = args.format.is_given();
     for change in run.changes.iter().filter(|_| !is_quiet && !args.rollback) {
         let (from, to) = (short_image(&change.from), short_image(&change.to));
@@ -121,7 +123,9 @@ async fn newer_images(client: &Client, job: &resolve::JobRef) -> Vec<String> {
 }
 
 /// Waits while another job is being updated, because the leader runs one update at a time.
-async fn await_others(client: &Client, job: &resolve::JobRef) {
+/// Returns whether there were any.
+async fn await_others(client: &Client, job: &resolve::JobRef) -> bool {
+    let mut has_waited = false;
     let is_other = |it: &UpdateRun| {
         it.status == UpdateRun::RUNNING && (&it.namespace, &it.job_id) != (&job.namespace, &job.id)
     };
@@ -130,9 +134,11 @@ async fn await_others(client: &Client, job: &resolve::JobRef) {
     {
         output::note(format!("Waiting for the update of {}", run.job_id));
         if follow(client, run, true).await.is_err() {
-            return;
+            return false;
         }
+        has_waited = true;
     }
+    has_waited
 }
 
 /// Names the writes that a rollback takes back, and asks a person first.

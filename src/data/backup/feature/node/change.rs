@@ -188,10 +188,12 @@ pub async fn select_image(
     if named != Some(id) || pulls_at_start {
         let pin = Request::Images(ImageRequest::Pin(tag.clone(), id));
         if let Some(digest) = optional::<Option<Digest>>(cx, node, pin).await? {
-            return Ok(tag.reference.split('@').next().map(|name| format!("{name}@{digest}")));
+            let name = tag.reference.split('@').next().unwrap_or_default();
+            let tagged = image_pin::ImageName::parse(&tag.reference).map(|it| it.with(it.tag, ""));
+            return Ok(Some(format!("{}@{digest}", tagged.as_deref().unwrap_or(name))));
         }
     }
-    if named == Some(id) {
+    if named == Some(id) && !pulls_at_start {
         return Ok(Some(tag.reference));
     }
     let alias = tag.alias("restored", &id);

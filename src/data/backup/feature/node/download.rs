@@ -213,7 +213,8 @@ impl Download<'_> {
             None => None,
         };
         let hidden = draft.as_mut().map(|it| std::mem::take(&mut it.difference.hidden));
-        let Some(entry) = self.stage_alone(wanted, entry.clone(), draft).await? else {
+        let entry = Entry { only_if_missing: wanted.only_missing, ..entry.clone() };
+        let Some(entry) = self.stage_alone(wanted, entry, draft).await? else {
             return Ok(false);
         };
         if data.kind == Kind::Dump {

@@ -77,7 +77,8 @@ pub(super) async fn run_when_ready(
         tokio::time::timeout(READY_TIMEOUT, local.client.fill_secrets(task, &dump.command));
     let command =
         command.await.map_err(|_| io::Error::other("failed to read the task's secrets"))?;
-    let dump = &Dump { command, ..dump.clone() };
+    let dump =
+        &Dump { command: crate::loader::of_kind(&command).unwrap_or(command), ..dump.clone() };
     let may_have_slept = task.alloc.job.as_deref().and_then(sleep::Settings::of).is_some();
     let (started, mut retries) = (clock::monotonic(), 0);
     loop {

@@ -68,6 +68,8 @@ pub(super) struct Entry {
     pub definition: Option<HostVolume>,
     /// Whether the path was missing.
     pub is_new: bool,
+    /// Whether the swap must replace no data.
+    pub only_if_missing: bool,
     pub work_dir: PathBuf,
     pub step: Step,
     /// Set if the staged data is a patch. `step` does not apply then.

@@ -21,6 +21,7 @@ use crate::Session;
 use crate::loader::{self, Loader};
 use crate::local::{copier, paths};
 use crate::manifest::Item;
+use crate::options::Dump;
 
 /// Time in which a new database without a health check must accept a login.
 const READY_TIMEOUT: Duration = Duration::from_mins(2);
@@ -48,7 +49,10 @@ pub(super) async fn serve(
     step: DumpStep,
 ) -> NodeApiResult<Option<String>> {
     match step {
-        DumpStep::Check { dump, command, volume } => {
+        DumpStep::Check { dump, mut command, volume } => {
+            if let Some((task, _)) = task_of(local, &dump) {
+                command = local.client.fill_secrets(&task, &command).await;
+            }
             let path = dump_file(local, id, &dump).1.path;
             let checked = cpu_bound(|| check(&path, Loader::of(&command).as_ref(), &volume));
             if checked.is_err() {
@@ -80,7 +84,9 @@ pub(super) async fn is_possible(
     path: &Path,
 ) -> bool {
     let loader = Loader::of(&local.client.fill_secrets(task, command).await);
-    loader.is_some_and(|it| cpu_bound(|| unpack::fits(&it, path)).unwrap_or_default())
+    let Some(loader) = loader else { return false };
+    cpu_bound(|| unpack::fits(&loader, path)).unwrap_or_default()
+        && feed(task, &loader.guard, tokio::io::empty()).await.is_ok()
 }
 
 /// Estimates the size of the database for a dump, with its indexes and its log.
@@ -154,11 +160,16 @@ async fn await_server(task: &RunningTask, loader: &Loader) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the first error in a client's output. Quoted text can be a row, so only names stay.
+/// Returns the error in a client's output. Quoted text can be a row, so only names stay.
 fn cause(output: &[u8]) -> String {
     let output = String::from_utf8_lossy(output);
-    let line =
-        output.lines().find_map(|it| Some(&it[it.find("ERROR").or_else(|| it.find("FATAL"))?..]));
+    let mut lines = output
+        .lines()
+        .filter(|line| {
+            ["ERROR", "FATAL", "psql:", "pg_restore:"].iter().any(|it| line.starts_with(it))
+        })
+        .rev();
+    let line = lines.find_map(|it| Some(&it[it.find("ERROR").or_else(|| it.find("FATAL"))?..]));
     let Some(line) = line else { return String::new() };
     let is_about_name = line.ends_with("already exists") || line.ends_with("does not exist");
     let shown =
@@ -176,14 +187,18 @@ pub(super) async fn run(local: &Local<'_>, id: &str, dump: &Item) -> NodeApiResu
     loaded.map_err(failed(format!("load the dump {}", dump.name)))
 }
 
-async fn load(local: &Local<'_>, dump: &Item, path: &Path, operation: Operation) -> io::Result<()> {
-    let found = local
-        .client
-        .running_tasks()
+fn task_of(local: &Local<'_>, dump: &Item) -> Option<(RunningTask, Dump)> {
+    let tasks = local.client.running_tasks();
+    tasks
         .iter()
         .filter_map(survey::dump_of)
-        .find(|it| it.0.is_namesake(dump));
-    let (_, task, options) = found.ok_or_else(|| io::Error::other("its task is not running"))?;
+        .find(|it| it.0.is_namesake(dump))
+        .map(|it| (it.1, it.2))
+}
+
+async fn load(local: &Local<'_>, dump: &Item, path: &Path, operation: Operation) -> io::Result<()> {
+    let (task, options) =
+        task_of(local, dump).ok_or_else(|| io::Error::other("its task is not running"))?;
     let _awake = local.client.keep_awake(&task.alloc.job_key());
     let loader = Loader::of(&local.client.fill_secrets(&task, &options.command).await);
     let loader = loader.ok_or_else(|| io::Error::other(loader::UNKNOWN))?;

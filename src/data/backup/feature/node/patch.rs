@@ -21,7 +21,7 @@ use super::{Local, Repository, failed, in_volume};
 use crate::error::{name_files, unless_lost};
 use crate::local::copier::check_space;
 use crate::local::patch::{Patch, Scope};
-use crate::local::paths;
+use crate::local::{databases, paths};
 use crate::repository::Difference;
 use crate::{EngineError, Failure, Salvaged, Session};
 
@@ -144,7 +144,17 @@ pub(super) async fn complete(local: &Local<'_>, entry: &Entry, tree: &Path) -> N
     if patch.scope == Scope::Missing && tree == entry.staged() {
         // A task may have created one of the files since the download.
         let narrow = || {
-            Patch { changes: patch.changes.missing_in(&entry.path)?, ..patch }.write(&file(entry))
+            let changes = patch.changes.missing_in(&entry.path)?;
+            let is_torn =
+                |path: &Path| tree.join(path).exists() && databases::would_join(&entry.path, path);
+            if changes.entries.len() < patch.changes.entries.len()
+                && changes.entries.iter().map(Path::new).any(is_torn)
+            {
+                return Err(io::Error::other(
+                    "the app has created a new database there; hint: restore that without -missing",
+                ));
+            }
+            Patch { changes, ..patch }.write(&file(entry))
         };
         return cpu_bound(narrow).map_err(failed("record the missing files"));
     }

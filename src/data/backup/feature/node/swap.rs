@@ -220,6 +220,16 @@ async fn begin(local: &Local<'_>, operation: &mut Operation, phase: Phase) -> No
 /// Accounts for the work of the tasks, which have just exited.
 async fn catch_up(local: &Local<'_>, operation: &mut Operation) -> NodeApiResult<()> {
     for entry in &mut operation.entries {
+        let has_data = || {
+            entry.path.is_file() || entry.path.read_dir().is_ok_and(|mut it| it.next().is_some())
+        };
+        if entry.only_if_missing && !operation.was_swapped && has_data() {
+            let text = format!(
+                "{} was created during the download; hint: repeat the command",
+                entry.path.display()
+            );
+            return Err(fail(ErrorKind::Conflict, text));
+        }
         if is_slot(&entry.path) {
             super::allocations::vacate(local, &entry.path)?;
             // The allocation that took the restored data may have copied or deleted it.

@@ -66,7 +66,7 @@ pub(super) async fn form(cx: &Context) -> Result<Page> {
     };
     Ok(page.body(html! {
         @if cx.query.get("older") == "true" {
-            (notice(Tone::Warning, "The trash no longer has the data of that version", &html! { p { "The selected backup has an older copy." } }))
+            (notice(Tone::Warning, "The data of that point is no longer available", &html! { p { "The selected backup has an older copy." } }))
         }
         (card("Restore an app or a volume", &fields))
         #restore-plan.cluster-result data-keep aria-live="polite" {}

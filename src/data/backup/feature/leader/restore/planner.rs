@@ -314,6 +314,12 @@ async fn check_part(
     for ((wanted, users), path) in std::mem::take(&mut part.sources).into_iter().zip(locations) {
         let counts = counts.next().flatten();
         warnings.extend(counts.as_ref().and_then(|it| risks::skipped(&wanted.data().name, it)));
+        if wanted.only_missing && is_slot(wanted.item.host_path.as_ref()) {
+            warnings.push(format!(
+                "{} is not compared, and can be restored only as a whole",
+                wanted.item.label()
+            ));
+        }
         if path.is_empty() {
             continue;
         }
