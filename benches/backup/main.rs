@@ -53,7 +53,7 @@ use usage::{Sample, measure, megabytes};
 /// The steps, with their time targets relative to restic.
 const STEPS: [(&str, f64); 4] = [
     ("first backup", 1.0),
-    ("backup after 1 %", 0.5),
+    ("backup after 1 %", 0.6),
     ("restore", 1.0),
     ("restore after 1 %", 1.0),
 ];

@@ -16,10 +16,9 @@ for name in stays old released; do
   inside $name 'echo kept >/more/note; head -c 5000000 /dev/urandom >/data/file'
 done
 night
-for name in old released; do
-  stead app delete -yes -volumes $name
-  night
-done
+last=$(newest_backup)
+for name in old released; do stead app delete -yes -volumes $name; done
+night
 night
 (($(size_mb) >= 28 && $(size_mb) < 40))
 stead backup check
@@ -28,6 +27,12 @@ stead backup accept released
 night
 (($(size_mb) < 28))
 exits 1 stead backup restore -yes -job released
-stead backup restore -yes -job old
+
+# A new installation under the same name does not release the copy.
+app old 'volumes: ["data:/data", "more:/more"]' 'volumes: {data: {}, more: {}}'
+inside old 'echo fresh >/more/note; head -c 5000000 /dev/zero >/data/file'
+night
+night
+stead backup restore -yes -backup "$last" -job old
 prints kept inside old 'cat /more/note'
 [ -z "$(alerts)" ]

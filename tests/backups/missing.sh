@@ -42,3 +42,15 @@ stead undo -yes a
 rm -r data/app.db* data/pg
 restore -yes -missing
 [ "$(rows) $(<data/pg/base/dropped)" = 'a,b old' ]
+
+# An undo leaves the files that were added to a restored folder.
+for flags in -missing '-missing -path photos'; do
+  rm -r data/photos
+  # shellcheck disable=SC2086
+  restore -yes $flags
+  echo new >data/photos/later
+  stead undo -yes a
+  [ "$(echo data/photos/*)" = data/photos/later ]
+done
+stead undo -yes a
+[ "$(cat data/photos/{lost,later} | xargs)" = 'old new' ]

@@ -14,6 +14,7 @@ database() {
 sql() { inside shop "psql -U shop -Atc \"$1\""; }
 database postgres
 sql "create table notes (id serial primary key, name text); insert into notes (name) values ('kept')"
+sql 'create role reader; grant select on notes to reader'
 stead backup run
 started=$(sql 'select pg_postmaster_start_time()')
 exits 0 test_restore
@@ -35,7 +36,7 @@ sql "create function old() returns int language sql as 'select 1'; create table 
   insert into checked values (1); create or replace function old() returns int language sql as 'select 2'"
 stead backup run
 exits 0 test_restore
-said 'failed.*check constraint'
+said 'failed.*ERROR: +new row'
 
 database 'pg_dump -U shop -t notes shop'
 exits 0 stead backup run

@@ -32,7 +32,9 @@ not_said 'risk:'
 job_has wiki:1
 job_has ingress=wiki.localhost
 job_has ingress.login=true
-curl -s "$STEAD_ADDR/v1/project/wiki" | grep x-stead-login | grep wiki.localhost
+curl -s "$STEAD_ADDR/v1/project/wiki" | grep wiki.localhost
+exits 0 stead app status wiki
+said 'wiki.localhost.*needs a login'
 
 exits 0 stead backup restore -dry-run -volume wiki_data
 said 'risk: .*older code'

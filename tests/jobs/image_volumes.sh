@@ -42,7 +42,7 @@ rm "$WORK"/data/host_volumes/*/image.json
 stead alloc restart "$(alloc site .ID)"
 eventually inside site 'echo row >/data/db'
 eventually prints '^$' content
-lacks volume release 2
+shows 'keeps the files in /data from' release 2
 serves 2
 shows 'a canary would lack its data' canary 3
 
@@ -57,7 +57,7 @@ serves 1
 inside site 'echo upload >/www/photo'
 eventually prints '^/www$' content
 shows "has data in \"/www\", so volume .* may hide the new image's files" release 3
-eventually shows "keeps the files in /www from before the new image" stead job status site
+eventually shows "keeps the files in .*/www.* from before the new image" stead job status site
 stop site
 stead job stop -purge -detach site
 stead system gc

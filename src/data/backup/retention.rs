@@ -11,6 +11,8 @@ use crate::cause::Cause;
 use crate::manifest::{Item, Kind, Manifest, Status};
 use crate::settings;
 
+/// The time for which the last copy of deleted data stays once its name is in use again.
+const REPLACED_SECONDS: i64 = 180 * 86_400;
 const EXPIRED: &str = "it has expired; this backup is kept only for the last copy of other data";
 
 /// Maps a date to its day, week or month.
@@ -37,12 +39,20 @@ pub fn kept<'a>(
 pub(crate) fn thinned(backup: &Manifest, newest: &Manifest) -> Manifest {
     let is_data =
         |it: &Item| matches!(it.kind, Kind::Volume | Kind::Dump) && !it.snapshot.is_empty();
-    let lives_on = |old: &Item| newest.saved().any(|it| it.is_same(old));
+    let is_released = |old: &Item| {
+        newest.saved().any(|it| it.kind == Kind::Node && it.node_name == old.node_name)
+            && newest.items.iter().all(|it| it.name != old.name || it.has_cause(Cause::Accepted))
+            && !old.jobs.is_empty()
+            && newest.items.iter().all(|it| {
+                it.has_cause(Cause::Accepted) || !it.jobs.iter().any(|job| old.jobs.contains(job))
+            })
+    };
+    let lives_on = |old: &Item| is_released(old) || newest.saved().any(|it| it.is_same(old));
     let last = backup.items.iter().filter(|it| is_data(it) && !lives_on(it));
     let needed: BTreeSet<_> = last.flat_map(|it| &it.jobs).collect();
     let mut thinned = backup.clone();
     for item in thinned.items.iter_mut().filter(|it| is_data(it) && lives_on(it)) {
-        let is_needed = |job| needed.contains(job) || !newest.defines(job);
+        let is_needed = |job| needed.contains(job) || !(newest.defines(job) || is_released(item));
         if !(item.writers().any(is_needed)
             || (!item.jobs.is_empty() && item.jobs.iter().all(is_needed)))
         {
@@ -51,6 +61,25 @@ pub(crate) fn thinned(backup: &Manifest, newest: &Manifest) -> Manifest {
         }
     }
     thinned
+}
+
+/// Returns the IDs of the backups with the last copy of deleted data whose name is in use again, as after
+/// a new installation, and of those that record the deletion.
+pub(crate) fn before_reuse(backups: &[Manifest], newest: &Manifest) -> Vec<String> {
+    let mut found = Vec::new();
+    for item in newest.saved() {
+        let mut deletion = None;
+        for backup in backups.iter().filter(|it| it.cluster_id == newest.cluster_id) {
+            if backup.saved().any(|it| it.is_same(item)) {
+                found.extend(deletion.take().into_iter().flat_map(|id| [id, &backup.id]).cloned());
+            } else if newest.started - backup.started < REPLACED_SECONDS
+                && backup.items.iter().any(|it| it.is_same(item) && it.is_retired())
+            {
+                deletion.get_or_insert(&backup.id);
+            }
+        }
+    }
+    found
 }
 
 /// Like [`kept`], without the backups that only hold last copies.

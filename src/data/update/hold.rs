@@ -43,6 +43,7 @@ fn settings(job: &Job, group: &TaskGroup) -> Value {
     };
     let tasks: Vec<Value> = group.tasks.iter().map(of_task).collect();
     json!([
+        job.periodic,
         own(&job.meta),
         own(&group.meta),
         group.networks,

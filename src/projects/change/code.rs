@@ -55,6 +55,9 @@ pub(crate) async fn resolve(
     replaced: &BTreeSet<String>,
     on: Option<&NodeId>,
 ) {
+    if let Some(before) = &mut part.before {
+        remote::identify(&cx.backups, &before.job, &mut before.images).await;
+    }
     let (mut images, mut ids) = (Image::all(&part.after.job), Vec::new());
     let tasks: Vec<Task> =
         images.iter().filter_map(|it| task_of(&part.after, it).cloned()).collect();

@@ -130,10 +130,9 @@ fn of_job(session: &Session) -> NodeApiResult<Vec<Event>> {
     let deployments =
         state.deployments_by_job(key).filter(|it| it.status == DeploymentStatus::Failed);
     let mut failed: Vec<_> = deployments.map(|it| (it.job_create_index, it.job_version)).collect();
-    let changes = journal::latest(&session.store, key)?
-        .into_iter()
-        .filter(|it| it.progress.status == Status::RolledBack);
-    failed.extend(changes.flat_map(|it| it.scopes).filter_map(|it| it.deployed));
+    let latest = journal::latest(&session.store, key)?;
+    let changes = latest.iter().filter(|it| it.progress.status == Status::RolledBack);
+    failed.extend(changes.flat_map(|it| &it.scopes).filter_map(|it| it.deployed));
     let mut all = state.job_versions(key);
     all.retain(|job| {
         !job.stop && job.task_groups.iter().all(|it| !it.meta.contains_key(PAUSED_META))
@@ -153,6 +152,12 @@ fn of_job(session: &Session) -> NodeApiResult<Vec<Event>> {
             .iter()
             .map(|it| short_image(&it.reference))
             .chain(inputs(job.version))
+            .chain(
+                latest
+                    .iter()
+                    .find_map(|it| crate::holds::cause(it, job))
+                    .map(|it| format!("by {it:?}").to_lowercase()),
+            )
             .collect::<Vec<_>>()
             .join(", "),
         has_failed: failed.contains(&(job.create_index, job.version)),

@@ -84,7 +84,7 @@ pub(crate) async fn list(cx: &Changes, session: &Session) -> NodeApiResult<Vec<H
 }
 
 /// Returns the cause of the holds of `version`, if this change has registered it.
-fn cause(change: &Journal, version: &Job) -> Option<Cause> {
+pub(crate) fn cause(change: &Journal, version: &Job) -> Option<Cause> {
     let scope = change.scopes.iter().find(|it| it.key() == version.key())?;
     let (_, deployed) = scope.deployed.filter(|it| it.0 == version.create_index)?;
     match (version.version.checked_sub(deployed)?, change.progress.origin) {

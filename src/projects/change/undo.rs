@@ -108,8 +108,9 @@ async fn select_images(
     let all = !points.is_empty() || old.meta != today.job.meta || today.job.stop;
     let groups = old.task_groups.iter().filter(|it| all || today.job.group(&it.name) != Some(it));
     let (restarted, nodes) = (groups.map(|it| it.name.clone()).collect(), data::nodes(store, old));
-    code::select_images(cx, store, &mut draft.version, &today.images, &restarted, nodes.first())
-        .await
+    let mut running = today.images.clone();
+    stead_backup::feature::node::change::identify(&cx.backups, &today.job, &mut running).await;
+    code::select_images(cx, store, &mut draft.version, &running, &restarted, nodes.first()).await
 }
 
 /// Returns the undo of a change that has done nothing but open the app, as `-public` does.

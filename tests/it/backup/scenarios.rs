@@ -83,3 +83,8 @@ fn each_usual_dump_of_mariadb_loads() {
         scenario("backups/mariadb");
     }
 }
+
+#[test]
+fn a_large_file_that_keeps_changing_is_saved_as_of_one_instant() {
+    with_disks("backups/large");
+}

@@ -140,3 +140,8 @@ fn a_hold_is_shown_and_outlasts_all_but_a_request_for_code() {
 fn a_long_tag_list_and_an_expired_login_block_nothing() {
     run("hosted", "");
 }
+
+#[test]
+fn a_job_file_on_latest_goes_back_to_the_image_that_ran() {
+    run("job-latest", "");
+}

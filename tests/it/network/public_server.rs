@@ -72,11 +72,17 @@ impl Host {
 
     /// Runs a web server on node `a` with a static port, and returns the output of `job run`.
     pub(super) fn run(&self, name: &str, mode: &str, number: u16, port: &str) -> String {
+        let output = self.submit("a", name, mode, number, port);
+        reaches(&self.namespace, &format!("127.0.0.1:{number}"));
+        output
+    }
+
+    fn submit(&self, node: &str, name: &str, mode: &str, number: u16, port: &str) -> String {
         let job = format!(
             r#"job "{name}" {{
               constraint {{
                 attribute = "${{node.unique.name}}"
-                value     = "a"
+                value     = "{node}"
               }}
               group "g" {{
                 network {{
@@ -106,9 +112,7 @@ impl Host {
             }}"#
         );
         fs::write(self.path("job.hcl"), job).unwrap();
-        let output = self.cli(&["job", "run", "-detach", "job.hcl"]);
-        reaches(&self.namespace, &format!("127.0.0.1:{number}"));
-        output
+        self.cli(&["job", "run", "-detach", "job.hcl"])
     }
 
     fn await_service(&self, name: &str, address: &str) {
@@ -251,7 +255,6 @@ fn nodes_with_a_join_token_keep_closed_web_ports_unless_they_list_them() {
     let mut server = Host::new(&internet, 2);
     server.start("a", "addresses { rpc = \"203.0.113.2\" }\ntls { rpc = true }\nclient { network_interface = \"lo\" }");
     server.await_node("a");
-    server.cli(&["node", "eligibility", "-disable", "-self"]);
     let mut hosts = Vec::new();
     for (number, name, setting) in [(3, "b", ""), (4, "c", "public_ports = [80, 443]")] {
         let mut host = Host::new(&internet, number);
@@ -262,7 +265,7 @@ fn nodes_with_a_join_token_keep_closed_web_ports_unless_they_list_them() {
             &format!("client {{\n  enabled = true\n  servers = [\"203.0.113.2\"]\n{setting}\n}}"),
         );
         server.await_node(name);
-        server.run(name, "bridge", 80, "");
+        server.submit(name, name, "bridge", 80, "");
         let address = format!("203.0.113.{number}:80");
         reaches(&host.namespace, &address);
         assert_eq!(connects(&internet.namespace, &address), !setting.is_empty());

@@ -7,6 +7,7 @@
 //! - `patch` replaces only some entries of a volume.
 //! - [`vacate`] moves the content of a path to the trash.
 
+mod added;
 #[doc(hidden)]
 pub mod contents;
 pub mod copier;

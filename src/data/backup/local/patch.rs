@@ -49,6 +49,9 @@ pub(crate) struct Patch {
     /// Set if the comparison only counts files for a plan. Holds the item's newest snapshot.
     #[serde(default)]
     pub newest: Option<String>,
+    /// The paths in the directories that a restore has added. Its undo leaves all others.
+    #[serde(default)]
+    pub added: BTreeSet<OsString>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -201,6 +201,14 @@ impl<'a> App<'a> {
         if let Err(stopped) = self.check_started() {
             output::note(stopped.text);
         }
+        if self.file.as_ref().is_some_and(Job::is_parent) {
+            let mut words = vec!["alloc", "logs", "--job"];
+            words.extend(args.follow.then_some("-f"));
+            words.extend(
+                ["--", &self.job.id].into_iter().chain(args.services.iter().map(String::as_str)),
+            );
+            return self.delegate(&words).await;
+        }
         let view = logs::View {
             services: args.services,
             tail: args.tail,

@@ -45,6 +45,9 @@ pub async fn run(args: &Args, client: &Client) -> Outcome {
 }
 
 fn status(backup: &Backup) -> &'static str {
+    if backup.items.iter().any(|it| it.reason.starts_with("it has expired")) {
+        return "last copies";
+    }
     if backup.complete { "complete" } else { "partial" }
 }
 

@@ -174,7 +174,10 @@ async fn ensure_for(
     let request = Request::new(reference).for_platform(platform);
     let stored = store.find_pinned(&request).await.map_err(PrepareError::Image)?;
     let pull_policy = own_pull_policy(task, &requirement.reference);
-    if pull_policy == Some("never") {
+    // No registry has the name that a rollback or a restore has given to an image.
+    if pull_policy == Some("never")
+        || (stored.is_some() && requirement.reference.contains(":restored-"))
+    {
         return stored
             .ok_or_else(|| PrepareError::Image(ImageError::NotPresent { image: image() }));
     }

@@ -294,6 +294,9 @@ fn needed(cx: &Backups, store: &Store, catalog: &Catalog) -> NodeApiResult<Vec<S
     Ok([
         cx.queue.needed_backups(),
         recent::bases(store)?,
+        newest(store, catalog)
+            .map(|it| retention::before_reuse(&catalog.backups, it))
+            .unwrap_or_default(),
         doubts.map(|it| it.backup_id.clone()).collect(),
     ]
     .concat())

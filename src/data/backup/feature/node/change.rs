@@ -221,3 +221,30 @@ pub async fn stray_files(
         result => result,
     }
 }
+
+/// Completes the `images` of a job file with the IDs that its tasks have last run. Only the containers
+/// of a project report them to the servers.
+pub async fn identify(cx: &Backups, job: &Job, images: &mut [stead_plan::point::Image]) {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+    let Some(store) = cx.store().ok().filter(|_| !stead_model::project::is_project(job)) else {
+        return;
+    };
+    let (state, key) = (store.0.state(), job.key());
+    for image in images.iter_mut().filter(|it| it.id.is_empty()) {
+        let all = state.allocs_by_job(&key).filter(|it| it.task_group == image.group);
+        let last = all
+            .filter_map(|it| Some((it, it.group()?.task(&image.task)?, state.node(&it.node_id)?)))
+            .filter(|it| image_pin::image_of(it.1) == Some(&image.reference))
+            .max_by_key(|it| (!it.0.is_terminal(), it.0.create_index));
+        let Some((alloc, task, node)) = last else { continue };
+        let read = async {
+            let request = ImageRequest::Running(alloc.id.to_string(), task.name.clone());
+            match optional::<Option<Digest>>(cx, node, Request::Images(request)).await.ok()? {
+                Some(id) => Some(id.to_string()),
+                None => image_ids(cx, node, std::slice::from_ref(task)).await.ok()?.pop(),
+            }
+        };
+        image.id =
+            tokio::time::timeout(TIMEOUT, Box::pin(read)).await.ok().flatten().unwrap_or_default();
+    }
+}

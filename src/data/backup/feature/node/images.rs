@@ -39,6 +39,8 @@ pub(crate) enum ImageRequest {
     Ids(Vec<Tag>),
     Pull(Box<Task>),
     Keep(Vec<Digest>),
+    /// Returns the ID of the image of a task in an allocation.
+    Running(String, String),
     /// Returns the registry's digest with which the name now selects the image, if it is known.
     Pin(Tag, Digest),
     /// Version 0.4.0 rejects it too.
@@ -99,6 +101,9 @@ pub(super) async fn serve(local: &Local<'_>, request: ImageRequest) -> NodeApiRe
         ImageRequest::Pin(tag, id) => {
             let Some(request) = tag.request() else { return Ok(Value::Null) };
             json!(store()?.pin_image(&request, &get(id)?).await.map_err(|it| store_error(&it))?)
+        }
+        ImageRequest::Running(alloc, task) => {
+            json!(local.client.image_source(&alloc, &task).await.ok().and_then(|it| it.1))
         }
         ImageRequest::Requested(held) => json!(optional.and_then(|it| requested(it, &held))),
         ImageRequest::Name(tag, id) => {

@@ -65,7 +65,12 @@ fn put_entry(trash: &Trash, operation: &Operation, entry: &Entry) -> io::Result<
         paths::remove(leftover)?;
         paths::create_empty(leftover, false)?;
         record.entry.is_file = false;
-        Some(Patch::single(&entry.path))
+        let single = Patch::single(&entry.path);
+        Some(if entry.is_piece {
+            single.with_added(&entry.path.with_file_name(""))?
+        } else {
+            single
+        })
     } else {
         None
     };

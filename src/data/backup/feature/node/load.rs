@@ -28,6 +28,7 @@ const READY_TIMEOUT: Duration = Duration::from_mins(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The part of a dump in which roles are created.
 const HEAD_BYTES: u64 = 1 << 20;
+const MAX_ROLES: usize = 16;
 const CHUNK_BYTES: usize = 32 << 10;
 /// The part of the client's error output that is searched for the cause.
 const MAX_ERROR_BYTES: usize = 64 << 10;
@@ -222,7 +223,19 @@ async fn load(local: &Local<'_>, dump: &Item, path: &Path, operation: Operation)
     send(&task, &loader, path).await
 }
 
+/// Loads a dump. One of `pg_dump` names roles without creating them, so they are added as it fails.
 async fn send(task: &RunningTask, loader: &Loader, path: &Path) -> io::Result<()> {
+    for _ in 0..MAX_ROLES {
+        let Err(error) = send_once(task, loader, path).await else { return Ok(()) };
+        let text = error.to_string();
+        let role = text.strip_suffix("\" does not exist").and_then(|it| it.split_once(" role \""));
+        let Some((_, role)) = role.filter(|it| !it.1.contains('"')) else { return Err(error) };
+        feed(task, &loader.probe, format!("CREATE ROLE \"{role}\";").as_bytes()).await?;
+    }
+    send_once(task, loader, path).await
+}
+
+async fn send_once(task: &RunningTask, loader: &Loader, path: &Path) -> io::Result<()> {
     let (mut file, mut head) = (tokio::fs::File::open(path).await?, Vec::new());
     (&mut file).take(HEAD_BYTES).read_to_end(&mut head).await?;
     feed(task, &loader.command, loader.adapt(&head).as_slice().chain(file)).await

@@ -154,9 +154,13 @@ pub(super) async fn complete(local: &Local<'_>, entry: &Entry, tree: &Path) -> N
                     "the app has created a new database there; hint: restore that without -missing",
                 ));
             }
-            Patch { changes, ..patch }.write(&file(entry))
+            Patch { changes, ..patch }.with_added(tree)?.write(&file(entry))
         };
         return cpu_bound(narrow).map_err(failed("record the missing files"));
+    }
+    if !patch.added.is_empty() && tree == entry.staged() {
+        return cpu_bound(|| patch.sparing_newer(&entry.path, tree)?.write(&file(entry)))
+            .map_err(failed("list the restored files"));
     }
     if patch.is_single {
         return Ok(());

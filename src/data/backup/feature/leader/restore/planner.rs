@@ -88,7 +88,7 @@ pub(crate) async fn plan(
             ),
         );
         return Err(Error::conflict(warnings.join("; "))
-            .hint("select a backup from before the deletion")
+            .hint("select a backup from before the deletion with -time or -backup; `stead backup list` has them")
             .into());
     }
     check_users(&store.0.state(), &plan)?;

@@ -61,6 +61,9 @@ pub(super) async fn stage(
             Point { operation, time, version, create_index, is_restore: true, ..Point::default() };
         let mut staged = Staged { key: key.clone(), point, names: Vec::new(), images: Vec::new() };
         staged.point.images = job.map(|it| risks::images(&state, it)).unwrap_or_default();
+        if let Some(job) = job {
+            crate::feature::node::change::identify(cx, job, &mut staged.point.images).await;
+        }
         // An undo needs these images.
         let ids: Vec<String> = staged.point.images.iter().map(|it| it.id.clone()).collect();
         for node in source.nodes() {
