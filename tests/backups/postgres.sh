@@ -40,7 +40,7 @@ said 'failed.*ERROR: +new row'
 
 database 'pg_dump -U shop -t notes shop'
 exits 0 stead backup run
-said 'Warning.*cannot load'
+said 'warning.*cannot load'
 exits 0 stead backup run
 not_said warning
 started=$(sql 'select pg_postmaster_start_time()')
