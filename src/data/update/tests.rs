@@ -293,7 +293,7 @@ fn the_verdict_follows_the_deployment_and_the_healthy_deadline() {
 }
 
 #[test]
-fn an_update_is_scheduled_only_after_opt_in_and_with_a_known_running_digest() {
+fn an_update_is_scheduled_only_after_opt_in_and_needs_no_running_digest() {
     let status = |meta: &Value, running: &str| {
         let job = job("app:1", meta);
         let check = Check { running: running.into(), digest: "new".into(), ..Check::default() };
@@ -303,7 +303,7 @@ fn an_update_is_scheduled_only_after_opt_in_and_with_a_known_running_digest() {
     let automatic = json!({ "stead_auto_update": "digest" });
     assert_eq!(
         ["old", "new", ""].map(|it| status(&automatic, it)),
-        ["scheduled", "current", "error"]
+        ["scheduled", "current", "scheduled"]
     );
     assert_eq!(status(&json!({}), "old"), "available");
 }
@@ -344,11 +344,16 @@ fn images_without_a_tag_in_a_registry_are_not_followed() {
 
 #[test]
 fn an_update_records_the_image_of_the_job_file() {
-    for (image, recorded) in [("db:16@sha256:a", ""), ("db:16", "db:15")] {
+    // A newer tag stays once its digest has given way.
+    for (image, recorded, written) in [
+        ("db:16@sha256:a", "", "db:16@sha256:a"),
+        ("db:16", "db:15", "db:15"),
+        ("db:16", "other:1", "db:16"),
+    ] {
         let mut job = job(image, &json!({}));
         job.task_groups[0].tasks[0].meta.insert(spec::FROM_META.into(), recorded.into());
         spec::set_image(&mut job, "g", "t", "db:17@sha256:b");
-        assert_eq!(spec::pins(&job)[0].written, image);
+        assert_eq!(spec::pins(&job)[0].written, written);
     }
 }
 

@@ -7,6 +7,8 @@
 
 mod call;
 
+use stead_sys::escape::ShellWord;
+
 use self::call::Call;
 
 /// The error for any other command.
@@ -188,8 +190,9 @@ impl Loader {
     }
 }
 
+/// Returns a shell word for each line.
 fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "'\\''"))
+    text.lines().map(|it| ShellWord(it).to_string()).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

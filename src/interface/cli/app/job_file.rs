@@ -67,7 +67,7 @@ pub(super) async fn delete(app: &App<'_>, args: &Delete) -> Outcome {
     let name = app.job.id.as_str();
     if args.volumes {
         return Err(Failure::new("The volumes of a job file do not belong to it alone")
-            .hint("omit -volumes, and then use `stead volume delete`"));
+            .hint("omit -volumes; to move one to the trash, use `stead volume delete`"));
     }
     if !args.yes {
         crate::change::confirm(&format!(

@@ -207,7 +207,7 @@ pub(super) async fn submit<'a>(
         (remover.containers().await?, choices(launch, &inputs.files, project)?);
     choices.caller_reruns = reruns;
     let record = Record { client: &client, job: &job };
-    release_holds(launch, record, project, &mut choices).await;
+    pull::release_holds(launch, record, project, &mut choices).await;
     let mut plan = make_plan(&client, &loaded, &request, &choices).await?;
     if choices.orphans == Orphans::Auto && !files.is_dry_run() && keeps_orphans(&plan, &before)? {
         choices.orphans = Orphans::Keep;
@@ -392,37 +392,6 @@ fn choices(launch: &Launch, files: &ProjectArgs, project: &Project) -> Result<Ch
         choices.meta.push((UNDERSCORES_META.to_owned(), "true".to_owned()));
     }
     Ok(choices)
-}
-
-/// Ends the holds of the selected services whose tag was pulled since, and names the others.
-async fn release_holds(
-    launch: &Launch,
-    record: Record<'_>,
-    project: &Project,
-    choices: &mut Choices,
-) {
-    let (holds, mut names) = (record.holds().await, choices.selected(project, &launch.services));
-    names.retain(|name| {
-        let Some(holds) = &holds else { return launch.pull == pull::Policy::Always };
-        let hold = project.service(name).and_then(|it| pull::hold_of(holds, it));
-        if let Some(hold) = hold.filter(|it| {
-            it.has_digest()
-                && !it.is_pulled
-                && it.cause != stead_plan::hold::Cause::Update
-                && !launch.is_quiet
-        }) {
-            output::note(format!(
-                "{}; after `stead compose pull`, `up` installs a newer image",
-                hold.describe()
-            ));
-        }
-        hold.is_some_and(|it| it.is_pulled)
-    });
-    if !names.is_empty() && !choices.no_recreate {
-        choices
-            .meta
-            .push((stead_model::job_meta::PULLED_META.to_owned(), Vec::from_iter(names).join(",")));
-    }
 }
 
 /// Builds and pulls the images, except in a dry run. Returns the services that have a new image.

@@ -5,15 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 use stead_api_client::v1;
+use stead_compose::Project;
+use stead_compose::deploy::Choices;
 use stead_compose::project::{Service, Text};
 use stead_image::Reference;
 use stead_plan::hold::Hold;
 use stead_view::{Allocation, Image};
 
+use super::launch::Launch;
 use super::project::ProjectArgs;
 use crate::client::{Client, ClientError};
 use crate::exit::Failure;
 use crate::image::progress::Display;
+use crate::project::Record;
 use crate::request::failed;
 use crate::resolve::JobRef;
 use crate::{image, output};
@@ -198,5 +202,36 @@ fn refused(policy: Policy) -> Result<BTreeSet<String>, Failure> {
             Err(Failure::new("Error pulling images: the node's images are not available")
                 .hint("-pull always needs a reachable node, and a token that may pull images"))
         }
+    }
+}
+
+/// Ends the holds of the selected services whose tag was pulled since, and names the others.
+pub(super) async fn release_holds(
+    launch: &Launch,
+    record: Record<'_>,
+    project: &Project,
+    choices: &mut Choices,
+) {
+    let (holds, mut names) = (record.holds().await, choices.selected(project, &launch.services));
+    names.retain(|name| {
+        let Some(holds) = &holds else { return launch.pull == Policy::Always };
+        let hold = project.service(name).and_then(|it| hold_of(holds, it));
+        if let Some(hold) = hold.filter(|it| {
+            it.has_digest()
+                && !it.is_pulled
+                && it.cause != stead_plan::hold::Cause::Update
+                && !launch.is_quiet
+        }) {
+            output::note(format!(
+                "{}; after `stead compose pull`, `up` installs a newer image",
+                hold.describe()
+            ));
+        }
+        hold.is_some_and(|it| it.is_pulled)
+    });
+    if !names.is_empty() && !choices.no_recreate {
+        choices
+            .meta
+            .push((stead_model::job_meta::PULLED_META.to_owned(), Vec::from_iter(names).join(",")));
     }
 }
