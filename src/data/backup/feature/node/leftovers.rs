@@ -48,8 +48,8 @@ fn put_entry(trash: &Trash, operation: &Operation, entry: &Entry) -> io::Result<
         });
     }
     // The undo of a restore needs an entry, even for a volume that was empty.
-    let keeps_empty =
-        (entry.is_piece || !operation.locations.is_empty()) && operation.phase == Phase::Committed;
+    let keeps_empty = (entry.is_piece || !(entry.is_new || operation.locations.is_empty()))
+        && operation.phase == Phase::Committed;
     if !leftover.exists() || (entry.patch.is_none() && !keeps_empty) {
         return trash.put(&record, leftover, near);
     }
