@@ -141,11 +141,9 @@ pub(super) async fn undo(cx: &Context) -> Result<Outcome> {
     let shown = match proposal.plan(cx).await {
         Ok(Plan { target: Some(Event { version: None, backup, cause, .. }), .. }) => {
             let page = restore_url(["job", name, &view.summary.namespace, ""]);
-            let is_older = if cause == "backup" { "" } else { "true" };
-            return Ok(Outcome::go(link::with_query(
-                &page,
-                &[("backup", &backup), ("older", is_older)],
-            )));
+            let mut query = vec![("backup", backup.as_str())];
+            query.extend((!["", "backup"].contains(&cause.as_str())).then_some(("older", "true")));
+            return Ok(Outcome::go(link::with_query(&page, &query)));
         }
         Ok(plan) => {
             let mut title = format!("Undo {name}");
